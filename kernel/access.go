@@ -197,8 +197,5 @@ func (s Actions) With(a Action) Actions { return s | 1<<a }
 // Has reports whether a is in the set.
 func (s Actions) Has(a Action) bool { return s&(1<<a) != 0 }
 
-// AnyAction is the set of all actions.
-const AnyAction = Actions(1<<Configure | 1<<Write | 1<<Read)
-
 // DefaultExchangeResource is the name of the default exchange in permissions, because its real name is empty.
 const DefaultExchangeResource = "amq.default"

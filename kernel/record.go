@@ -52,22 +52,19 @@ func batchError(err error) error {
 	return NewError(CodeInvalid, "%v", err)
 }
 
-// CheckCRC checks that b is exactly one intact batch. Errors: CodeCorrupt,
-// CodeNotImplemented (another format version), CodeTooLarge, CodeInvalid.
-func (b Batch) CheckCRC() error { return batchError(record.CheckCRC(b)) }
-
-// ValidateHeader is CheckCRC, and checks that a producer may send the header.
+// ValidateHeader checks that b is exactly one intact batch, with a header that a producer may send.
+// Errors: CodeCorrupt, CodeNotImplemented (another format version), CodeTooLarge, CodeInvalid.
 func (b Batch) ValidateHeader() error { return batchError(record.ValidateHeader(b)) }
 
 // ValidateRecords checks and summarizes the records, which it decompresses within limits
-// if necessary. Errors are as for CheckCRC.
+// if necessary. Errors are as for ValidateHeader.
 func (b Batch) ValidateRecords() (BatchSummary, error) {
 	sum, err := record.ValidateRecords(b, nil)
 	return sum, batchError(err)
 }
 
 // EachRecord calls fn for the records of a batch that passed ValidateRecords, until fn returns
-// false. The view is valid only during the call. Errors are as for CheckCRC.
+// false. The view is valid only during the call. Errors are as for ValidateHeader.
 func (b Batch) EachRecord(fn func(*View) bool) error { return b.eachRecord(nil, fn) }
 
 // EachRecordWithin is EachRecord, but fails with CodeTooLarge rather than decompress more than limit bytes.

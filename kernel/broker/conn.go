@@ -215,9 +215,6 @@ func (c *Conn) ListenForReplies(to directreply.Receiver) *directreply.Listener {
 // HasReplyAddress is directreply.Service.Exists in the connection's tenant.
 func (c *Conn) HasReplyAddress(name string) bool { return c.b.replies.Exists(c.Tenant().Name(), name) }
 
-// Consumers returns the connection's consumers in the order in which they joined.
-func (c *Conn) Consumers() []*consume.Consumer { return c.consumers.List() }
-
 // AttachSession is session.Service.Attach for this connection, which detaches the session when
 // it closes.
 func (c *Conn) AttachSession(

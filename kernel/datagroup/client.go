@@ -278,17 +278,17 @@ func (g *group) streams() datagrouppb.StreamsClient {
 }
 
 // backoff spaces the attempts to reach a leader.
-type backoff struct{ pause time.Duration }
+type backoff struct{ pauses kernel.Backoff }
 
 // wait returns after the next pause, or earlier if ctx ends or a channel is closed.
 func (b *backoff) wait(ctx context.Context, located, changed <-chan struct{}) {
-	b.pause = min(max(2*b.pause, retryMin), retryMax)
+	b.pauses.Min, b.pauses.Max = retryMin, retryMax
 	select {
-	case <-time.After(b.pause):
+	case <-time.After(b.pauses.Next()):
 	case <-located:
-		b.pause = 0
+		b.pauses.Reset()
 	case <-changed:
-		b.pause = 0
+		b.pauses.Reset()
 	case <-ctx.Done():
 	}
 }

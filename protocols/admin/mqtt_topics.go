@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -18,9 +17,6 @@ const (
 	// maxWatchSeconds limits the duration of a watch (see watchTopics). The watch then ends before rest.WriteTimeout,
 	// and the client's next request has its login checked again.
 	maxWatchSeconds = 45
-	// maxWatches limits the watches on a node, and maxUserWatches those of a user.
-	maxWatches     = 32
-	maxUserWatches = 4
 	// watchedPayload is how many bytes of a payload a watch of a filter shows. The broker keeps a few bytes more, so
 	// that describePayload can see whether the limit would cut a UTF-8 character in half.
 	watchedPayload = 250
@@ -38,10 +34,10 @@ func watchTopics(c *httpCaller, req *api.WatchTopicsRequest) error {
 	if req.Filter != "" && req.Topic != "" {
 		return rest.BadRequest("give either filter or topic")
 	}
-	if !c.s.watches.enter(c.user.Name) {
+	if !c.s.watches.start(c.user.Name) {
 		return rest.NewError(http.StatusTooManyRequests, "too_many_requests", "Too many topic trees are open; close one")
 	}
-	defer c.s.watches.leave(c.user.Name)
+	defer c.s.watches.finish(c.user.Name)
 
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
@@ -120,38 +116,4 @@ func describeActivity(topics map[string]*broker.TopicActivity, limit int) []api.
 		list = append(list, item)
 	}
 	return list
-}
-
-// watchLimiter counts the open watches. The zero value is ready to use.
-type watchLimiter struct {
-	mu     sync.Mutex
-	total  int
-	byUser map[string]int
-}
-
-// enter counts a watch of a user, unless there are too many.
-func (l *watchLimiter) enter(user string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if l.total == maxWatches || l.byUser[user] == maxUserWatches {
-		return false
-	}
-	if l.byUser == nil {
-		l.byUser = map[string]int{}
-	}
-	l.total++
-	l.byUser[user]++
-	return true
-}
-
-func (l *watchLimiter) leave(user string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.total--
-	l.byUser[user]--
-	if l.byUser[user] == 0 {
-		delete(l.byUser, user)
-	}
 }

@@ -3,7 +3,6 @@ package admin
 import (
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -14,46 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// Limits of the search requests that a node serves at once.
-const (
-	maxUserSearches = 4
-	maxNodeSearches = 32
-)
-
 var errTooManySearches = rest.NewError(http.StatusTooManyRequests, "too_many_requests",
-	fmt.Sprintf("too many concurrent searches (limit %d per user and %d per node)", maxUserSearches, maxNodeSearches))
-
-// searchLimiter counts running searches. The zero value is ready, and it is safe for concurrent use.
-type searchLimiter struct {
-	mu     sync.Mutex
-	total  int
-	byUser map[string]int
-}
-
-// start reports whether the user may start a search. If so, the caller must call finish.
-func (l *searchLimiter) start(user string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.total == maxNodeSearches || l.byUser[user] == maxUserSearches {
-		return false
-	}
-	if l.byUser == nil {
-		l.byUser = map[string]int{}
-	}
-	l.total++
-	l.byUser[user]++
-	return true
-}
-
-func (l *searchLimiter) finish(user string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.total--
-	l.byUser[user]--
-	if l.byUser[user] == 0 {
-		delete(l.byUser, user)
-	}
-}
+	fmt.Sprintf("too many concurrent searches (limit %d per user and %d per node)", maxUserLongRequests, maxNodeLongRequests))
 
 // searchMessages searches one log for messages that meet the conditions. Each request does a limited amount of work,
 // and returns a cursor unless the search is complete.
@@ -120,7 +81,7 @@ func (c *caller) search(b *status.Browser, req *api.SearchRequest, limits browse
 	return b.Search(c.ctx, query)
 }
 
-// startSearch counts a search of the user. Unless it fails, the caller must call searchLimiter.finish.
+// startSearch counts a search of the user. Unless it fails, the caller must call requestLimiter.finish.
 func (c *caller) startSearch() error {
 	if !c.s.searches.start(c.user.Name) {
 		c.Header().Set("Retry-After", "1")

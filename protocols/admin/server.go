@@ -106,8 +106,8 @@ type Server struct {
 
 	fullMetrics, publicMetrics http.Handler // see nodeMetrics
 
-	searches  searchLimiter
-	watches   watchLimiter
+	searches  requestLimiter
+	watches   requestLimiter
 	ssoLog    zerolog.Logger          // sampled, because anyone can fail to log in
 	originLog zerolog.Logger          // sampled too
 	ssoTurns  *auth.Turns[netip.Addr] // see exchangeCode

@@ -165,7 +165,7 @@ const (
 
 // pull fetches segments from other replicas as they are found to be missing.
 func (d *drivers) pull(f *repair.Fetcher, tasks *background.Reporter) {
-	pause := pullRetry
+	backoff := kernel.Backoff{Min: pullRetry, Max: pullRetryMax}
 	retry := time.NewTimer(0) // fetch segments missing at startup
 	defer retry.Stop()
 
@@ -180,15 +180,15 @@ func (d *drivers) pull(f *repair.Fetcher, tasks *background.Reporter) {
 		err := f.Step(d.ctx)
 		tasks.Report(repairTask, err)
 		if err == nil || d.ctx.Err() != nil {
-			pause = pullRetry
+			backoff.Reset()
 			continue
 		}
 
+		pause := backoff.Next()
 		if pause > time.Second {
 			f.Logger.Warn().Err(err).Uint32("data_group", f.Group).Msg("failed to fetch segments from other replicas; will retry")
 		}
 		retry.Reset(pause)
-		pause = min(2*pause, pullRetryMax)
 	}
 }
 

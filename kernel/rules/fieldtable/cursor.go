@@ -82,9 +82,9 @@ func (c *Cursor) LongBytes() []byte {
 	return c.Take(int(n))
 }
 
-// appendShortstr appends a short string, truncated to 255 bytes at a character
+// AppendShortstr appends a short string, truncated to 255 bytes at a character
 // boundary.
-func appendShortstr[T string | []byte](b []byte, s T) []byte {
+func AppendShortstr[T string | []byte](b []byte, s T) []byte {
 	n := len(s)
 	if n > math.MaxUint8 {
 		n = math.MaxUint8
@@ -96,6 +96,7 @@ func appendShortstr[T string | []byte](b []byte, s T) []byte {
 	return append(b, s[:n]...)
 }
 
-func appendLongstr[T string | []byte](b []byte, s T) []byte {
+// AppendLongstr appends a long string: a 32-bit length and the bytes.
+func AppendLongstr[T string | []byte](b []byte, s T) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(s))), s...)
 }

@@ -150,7 +150,7 @@ func Append(b []byte, t Table) []byte {
 	start := len(b)
 	b = append(b, 0, 0, 0, 0)
 	for i := range t {
-		b = appendShortstr(b, t[i].Name)
+		b = AppendShortstr(b, t[i].Name)
 		b = AppendValue(b, t[i].Value)
 	}
 	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start-4))
@@ -183,9 +183,9 @@ func AppendValue(b []byte, v any) []byte {
 	case Decimal:
 		return binary.BigEndian.AppendUint32(append(b, 'D', v.Scale), v.Value)
 	case string:
-		return appendLongstr(append(b, 'S'), v)
+		return AppendLongstr(append(b, 'S'), v)
 	case []byte:
-		return appendLongstr(append(b, 'x'), v)
+		return AppendLongstr(append(b, 'x'), v)
 	case Timestamp:
 		return binary.BigEndian.AppendUint64(append(b, 'T'), uint64(v))
 	case Array:

@@ -90,7 +90,7 @@ func nested(kind byte, depth int) []byte {
 		if kind == 'F' {
 			b = append(b, 1, 'k')
 		}
-		b = appendLongstr(append(b, kind), inner)
+		b = AppendLongstr(append(b, kind), inner)
 	}
 
 	if kind == 'A' {

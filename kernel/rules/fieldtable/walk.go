@@ -110,29 +110,29 @@ func (c *Cursor) check(kind byte, depth int) {
 
 // AppendLongstrField appends a table entry with a long string value.
 func AppendLongstrField[N, V string | []byte](b []byte, name N, value V) []byte {
-	b = appendShortstr(b, name)
-	return appendLongstr(append(b, 'S'), value)
+	b = AppendShortstr(b, name)
+	return AppendLongstr(append(b, 'S'), value)
 }
 
 // AppendBytesField appends a table entry with a byte array value.
 func AppendBytesField[N string | []byte](b []byte, name N, value []byte) []byte {
-	b = appendShortstr(b, name)
-	return appendLongstr(append(b, 'x'), value)
+	b = AppendShortstr(b, name)
+	return AppendLongstr(append(b, 'x'), value)
 }
 
 // AppendBoolField appends a table entry with a boolean value.
 func AppendBoolField[N string | []byte](b []byte, name N, value bool) []byte {
-	b = appendShortstr(b, name)
+	b = AppendShortstr(b, name)
 	return appendBool(b, value)
 }
 
 // AppendLongField appends a table entry with a 64 bit integer.
 func AppendLongField[N string | []byte](b []byte, name N, value int64) []byte {
-	return binary.BigEndian.AppendUint64(append(appendShortstr(b, name), 'l'), uint64(value))
+	return binary.BigEndian.AppendUint64(append(AppendShortstr(b, name), 'l'), uint64(value))
 }
 
 // AppendName appends the name of a table entry, which its value must follow.
-func AppendName[N string | []byte](b []byte, name N) []byte { return appendShortstr(b, name) }
+func AppendName[N string | []byte](b []byte, name N) []byte { return AppendShortstr(b, name) }
 
 // Begin starts a value with the tag 'F' or 'A'. The caller appends its entries and passes start to End.
 func Begin(b []byte, tag byte) (_ []byte, start int) { return append(b, tag, 0, 0, 0, 0), len(b) + 5 }
@@ -145,5 +145,5 @@ func End(b []byte, start int) []byte {
 
 // AppendVoidField appends a table entry without value.
 func AppendVoidField[N string | []byte](b []byte, name N) []byte {
-	return append(appendShortstr(b, name), 'V')
+	return append(AppendShortstr(b, name), 'V')
 }

@@ -101,7 +101,7 @@ func appendProperties(b []byte, p *Properties) []byte {
 	b = appendProperty(b, p.Flags&HasContentType, p.ContentType)
 	b = appendProperty(b, p.Flags&HasContentEncoding, p.ContentEncoding)
 	if p.Has(HasHeaders) {
-		b = appendLongstr(b, p.Headers)
+		b = fieldtable.AppendLongstr(b, p.Headers)
 	}
 	if p.Has(HasDeliveryMode) {
 		b = append(b, p.DeliveryMode)
@@ -128,7 +128,7 @@ func appendProperty(b []byte, set uint16, v []byte) []byte {
 	if set == 0 {
 		return b
 	}
-	return appendShortstr(b, v)
+	return fieldtable.AppendShortstr(b, v)
 }
 
 // HeaderFrameSize returns an upper bound on the size of the header frame that

@@ -2,6 +2,8 @@
 
 package wire
 
+import "github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+
 // The method ids.
 const (
 	IDConnectionStart          ID = 10<<16 | 10
@@ -384,8 +386,8 @@ func (m *ConnectionStart) append(b []byte) []byte {
 	b = appendOctet(b, m.VersionMajor)
 	b = appendOctet(b, m.VersionMinor)
 	b = appendTable(b, m.ServerProperties)
-	b = appendLongstr(b, m.Mechanisms)
-	b = appendLongstr(b, m.Locales)
+	b = fieldtable.AppendLongstr(b, m.Mechanisms)
+	b = fieldtable.AppendLongstr(b, m.Locales)
 	return b
 }
 
@@ -410,9 +412,9 @@ func (m *ConnectionStartOk) read(c *cursor) {
 func (m *ConnectionStartOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionStartOk))
 	b = appendTable(b, m.ClientProperties)
-	b = appendShortstr(b, m.Mechanism)
-	b = appendLongstr(b, m.Response)
-	b = appendShortstr(b, m.Locale)
+	b = fieldtable.AppendShortstr(b, m.Mechanism)
+	b = fieldtable.AppendLongstr(b, m.Response)
+	b = fieldtable.AppendShortstr(b, m.Locale)
 	return b
 }
 
@@ -430,7 +432,7 @@ func (m *ConnectionSecure) read(c *cursor) {
 
 func (m *ConnectionSecure) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionSecure))
-	b = appendLongstr(b, m.Challenge)
+	b = fieldtable.AppendLongstr(b, m.Challenge)
 	return b
 }
 
@@ -448,7 +450,7 @@ func (m *ConnectionSecureOk) read(c *cursor) {
 
 func (m *ConnectionSecureOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionSecureOk))
-	b = appendLongstr(b, m.Response)
+	b = fieldtable.AppendLongstr(b, m.Response)
 	return b
 }
 
@@ -516,8 +518,8 @@ func (m *ConnectionOpen) read(c *cursor) {
 
 func (m *ConnectionOpen) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionOpen))
-	b = appendShortstr(b, m.VirtualHost)
-	b = appendShortstr(b, "")
+	b = fieldtable.AppendShortstr(b, m.VirtualHost)
+	b = fieldtable.AppendShortstr(b, "")
 	b = appendBits(b, false)
 	return b
 }
@@ -535,7 +537,7 @@ func (m *ConnectionOpenOk) read(c *cursor) {
 
 func (m *ConnectionOpenOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionOpenOk))
-	b = appendShortstr(b, "")
+	b = fieldtable.AppendShortstr(b, "")
 	return b
 }
 
@@ -560,7 +562,7 @@ func (m *ConnectionClose) read(c *cursor) {
 func (m *ConnectionClose) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionClose))
 	b = appendShort(b, m.ReplyCode)
-	b = appendShortstr(b, m.ReplyText)
+	b = fieldtable.AppendShortstr(b, m.ReplyText)
 	b = appendShort(b, m.ClassID)
 	b = appendShort(b, m.MethodID)
 	return b
@@ -594,7 +596,7 @@ func (m *ConnectionBlocked) read(c *cursor) {
 
 func (m *ConnectionBlocked) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionBlocked))
-	b = appendShortstr(b, m.Reason)
+	b = fieldtable.AppendShortstr(b, m.Reason)
 	return b
 }
 
@@ -628,8 +630,8 @@ func (m *ConnectionUpdateSecret) read(c *cursor) {
 
 func (m *ConnectionUpdateSecret) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionUpdateSecret))
-	b = appendLongstr(b, m.NewSecret)
-	b = appendShortstr(b, m.Reason)
+	b = fieldtable.AppendLongstr(b, m.NewSecret)
+	b = fieldtable.AppendShortstr(b, m.Reason)
 	return b
 }
 
@@ -660,7 +662,7 @@ func (m *ChannelOpen) read(c *cursor) {
 
 func (m *ChannelOpen) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDChannelOpen))
-	b = appendShortstr(b, "")
+	b = fieldtable.AppendShortstr(b, "")
 	return b
 }
 
@@ -677,7 +679,7 @@ func (m *ChannelOpenOk) read(c *cursor) {
 
 func (m *ChannelOpenOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDChannelOpenOk))
-	b = appendLongstr(b, "")
+	b = fieldtable.AppendLongstr(b, "")
 	return b
 }
 
@@ -740,7 +742,7 @@ func (m *ChannelClose) read(c *cursor) {
 func (m *ChannelClose) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDChannelClose))
 	b = appendShort(b, m.ReplyCode)
-	b = appendShortstr(b, m.ReplyText)
+	b = fieldtable.AppendShortstr(b, m.ReplyText)
 	b = appendShort(b, m.ClassID)
 	b = appendShort(b, m.MethodID)
 	return b
@@ -785,7 +787,7 @@ func (m *AccessRequest) read(c *cursor) {
 
 func (m *AccessRequest) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDAccessRequest))
-	b = appendShortstr(b, m.Realm)
+	b = fieldtable.AppendShortstr(b, m.Realm)
 	b = appendBits(b, m.Exclusive, m.Passive, m.Active, m.Write, m.Read)
 	return b
 }
@@ -839,8 +841,8 @@ func (m *ExchangeDeclare) read(c *cursor) {
 func (m *ExchangeDeclare) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDExchangeDeclare))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.Type)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.Type)
 	b = appendBits(b, m.Passive, m.Durable, m.AutoDelete, m.Internal, m.NoWait)
 	b = appendTable(b, m.Arguments)
 	return b
@@ -881,7 +883,7 @@ func (m *ExchangeDelete) read(c *cursor) {
 func (m *ExchangeDelete) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDExchangeDelete))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
 	b = appendBits(b, m.IfUnused, m.NoWait)
 	return b
 }
@@ -925,9 +927,9 @@ func (m *ExchangeBind) read(c *cursor) {
 func (m *ExchangeBind) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDExchangeBind))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Destination)
-	b = appendShortstr(b, m.Source)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Destination)
+	b = fieldtable.AppendShortstr(b, m.Source)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.NoWait)
 	b = appendTable(b, m.Arguments)
 	return b
@@ -972,9 +974,9 @@ func (m *ExchangeUnbind) read(c *cursor) {
 func (m *ExchangeUnbind) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDExchangeUnbind))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Destination)
-	b = appendShortstr(b, m.Source)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Destination)
+	b = fieldtable.AppendShortstr(b, m.Source)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.NoWait)
 	b = appendTable(b, m.Arguments)
 	return b
@@ -1023,7 +1025,7 @@ func (m *QueueDeclare) read(c *cursor) {
 func (m *QueueDeclare) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDQueueDeclare))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Queue)
 	b = appendBits(b, m.Passive, m.Durable, m.Exclusive, m.AutoDelete, m.NoWait)
 	b = appendTable(b, m.Arguments)
 	return b
@@ -1047,7 +1049,7 @@ func (m *QueueDeclareOk) read(c *cursor) {
 
 func (m *QueueDeclareOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDQueueDeclareOk))
-	b = appendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Queue)
 	b = appendLong(b, m.MessageCount)
 	b = appendLong(b, m.ConsumerCount)
 	return b
@@ -1078,9 +1080,9 @@ func (m *QueueBind) read(c *cursor) {
 func (m *QueueBind) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDQueueBind))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.NoWait)
 	b = appendTable(b, m.Arguments)
 	return b
@@ -1119,7 +1121,7 @@ func (m *QueuePurge) read(c *cursor) {
 func (m *QueuePurge) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDQueuePurge))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Queue)
 	b = appendBits(b, m.NoWait)
 	return b
 }
@@ -1165,7 +1167,7 @@ func (m *QueueDelete) read(c *cursor) {
 func (m *QueueDelete) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDQueueDelete))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Queue)
 	b = appendBits(b, m.IfUnused, m.IfEmpty, m.NoWait)
 	return b
 }
@@ -1210,9 +1212,9 @@ func (m *QueueUnbind) read(c *cursor) {
 func (m *QueueUnbind) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDQueueUnbind))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	b = appendTable(b, m.Arguments)
 	return b
 }
@@ -1299,8 +1301,8 @@ func (m *BasicConsume) read(c *cursor) {
 func (m *BasicConsume) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicConsume))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
-	b = appendShortstr(b, m.ConsumerTag)
+	b = fieldtable.AppendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.ConsumerTag)
 	b = appendBits(b, m.NoLocal, m.NoAck, m.Exclusive, m.NoWait)
 	b = appendTable(b, m.Arguments)
 	return b
@@ -1320,7 +1322,7 @@ func (m *BasicConsumeOk) read(c *cursor) {
 
 func (m *BasicConsumeOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicConsumeOk))
-	b = appendShortstr(b, m.ConsumerTag)
+	b = fieldtable.AppendShortstr(b, m.ConsumerTag)
 	return b
 }
 
@@ -1341,7 +1343,7 @@ func (m *BasicCancel) read(c *cursor) {
 
 func (m *BasicCancel) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicCancel))
-	b = appendShortstr(b, m.ConsumerTag)
+	b = fieldtable.AppendShortstr(b, m.ConsumerTag)
 	b = appendBits(b, m.NoWait)
 	return b
 }
@@ -1360,7 +1362,7 @@ func (m *BasicCancelOk) read(c *cursor) {
 
 func (m *BasicCancelOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicCancelOk))
-	b = appendShortstr(b, m.ConsumerTag)
+	b = fieldtable.AppendShortstr(b, m.ConsumerTag)
 	return b
 }
 
@@ -1387,8 +1389,8 @@ func (m *BasicPublish) read(c *cursor) {
 func (m *BasicPublish) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicPublish))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.Mandatory, m.Immediate)
 	return b
 }
@@ -1414,9 +1416,9 @@ func (m *BasicReturn) read(c *cursor) {
 func (m *BasicReturn) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicReturn))
 	b = appendShort(b, m.ReplyCode)
-	b = appendShortstr(b, m.ReplyText)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.ReplyText)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	return b
 }
 
@@ -1443,11 +1445,11 @@ func (m *BasicDeliver) read(c *cursor) {
 
 func (m *BasicDeliver) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicDeliver))
-	b = appendShortstr(b, m.ConsumerTag)
+	b = fieldtable.AppendShortstr(b, m.ConsumerTag)
 	b = appendLonglong(b, m.DeliveryTag)
 	b = appendBits(b, m.Redelivered)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	return b
 }
 
@@ -1470,7 +1472,7 @@ func (m *BasicGet) read(c *cursor) {
 func (m *BasicGet) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicGet))
 	b = appendShort(b, 0)
-	b = appendShortstr(b, m.Queue)
+	b = fieldtable.AppendShortstr(b, m.Queue)
 	b = appendBits(b, m.NoAck)
 	return b
 }
@@ -1500,8 +1502,8 @@ func (m *BasicGetOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicGetOk))
 	b = appendLonglong(b, m.DeliveryTag)
 	b = appendBits(b, m.Redelivered)
-	b = appendShortstr(b, m.Exchange)
-	b = appendShortstr(b, m.RoutingKey)
+	b = fieldtable.AppendShortstr(b, m.Exchange)
+	b = fieldtable.AppendShortstr(b, m.RoutingKey)
 	b = appendLong(b, m.MessageCount)
 	return b
 }
@@ -1519,7 +1521,7 @@ func (m *BasicGetEmpty) read(c *cursor) {
 
 func (m *BasicGetEmpty) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDBasicGetEmpty))
-	b = appendShortstr(b, "")
+	b = fieldtable.AppendShortstr(b, "")
 	return b
 }
 

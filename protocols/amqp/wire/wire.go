@@ -11,7 +11,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"unicode/utf8"
 	"unsafe"
 
@@ -137,23 +136,4 @@ func appendBits(b []byte, bits ...bool) []byte {
 		}
 	}
 	return append(b, v)
-}
-
-// appendShortstr appends a short string, truncated to 255 bytes at a character
-// boundary.
-func appendShortstr[T string | []byte](b []byte, s T) []byte {
-	n := len(s)
-	if n > math.MaxUint8 {
-		n = math.MaxUint8
-		for n > 0 && !utf8.RuneStart(s[n]) {
-			n--
-		}
-	}
-	b = append(b, byte(n))
-	return append(b, s[:n]...)
-}
-
-func appendLongstr[T string | []byte](b []byte, s T) []byte {
-	b = appendLong(b, uint32(len(s)))
-	return append(b, s...)
 }

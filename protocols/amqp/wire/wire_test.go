@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // methodCases hold whole method frames as they are on the wire, read from the
@@ -159,10 +161,10 @@ func fill(v reflect.Value) {
 
 func TestShortstr(t *testing.T) {
 	long := strings.Repeat("a", 254) + "é"
-	if got := appendShortstr(nil, long); len(got) != 255 || got[0] != 254 {
+	if got := fieldtable.AppendShortstr(nil, long); len(got) != 255 || got[0] != 254 {
 		t.Errorf("cut to %d", got[0])
 	}
-	if got := appendShortstr(nil, strings.Repeat("b", 255)); got[0] != 255 {
+	if got := fieldtable.AppendShortstr(nil, strings.Repeat("b", 255)); got[0] != 255 {
 		t.Errorf("cut to %d", got[0])
 	}
 

@@ -5,23 +5,23 @@ import (
 	"testing"
 )
 
-func TestSearchLimiterCountsUsersAndNode(t *testing.T) {
-	var l searchLimiter
-	for range maxUserSearches {
+func TestRequestLimiterCountsUsersAndNode(t *testing.T) {
+	var l requestLimiter
+	for range maxUserLongRequests {
 		l.start("busy")
 	}
 	if l.start("busy") {
-		t.Errorf("a user started more than %d searches", maxUserSearches)
+		t.Errorf("a user started more than %d searches", maxUserLongRequests)
 	}
 
-	for i := range maxNodeSearches - maxUserSearches {
+	for i := range maxNodeLongRequests - maxUserLongRequests {
 		if !l.start(strconv.Itoa(i)) {
 			t.Fatalf("the first search of user %d was refused", i)
 		}
 	}
 
 	if l.start("late") {
-		t.Errorf("the node started more than %d searches", maxNodeSearches)
+		t.Errorf("the node started more than %d searches", maxNodeLongRequests)
 	}
 
 	l.finish("busy")
