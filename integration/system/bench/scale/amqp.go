@@ -99,17 +99,11 @@ func declare(ch *amqp.Channel, queue string) error {
 	return err
 }
 
-// amqpBacklog measures many small messages in one quorum queue.
-func amqpBacklog(o *options) error {
-	return queueBacklog(o, "AMQP backlog", amqp.Table{"x-queue-type": "quorum"}, 1)
-}
-
 // priorityBacklog measures many small messages in a queue with ten priorities.
 func priorityBacklog(o *options) error {
-	return queueBacklog(o, "priority backlog", amqp.Table{"x-max-priority": 9}, 10)
-}
+	const title, priorities = "priority backlog", 10
+	arguments := amqp.Table{"x-max-priority": priorities - 1}
 
-func queueBacklog(o *options, title string, arguments amqp.Table, priorities int) error {
 	return withNode(o, func(n *node) error {
 		conn, ch, err := openAMQP(n)
 		if err != nil {
@@ -134,56 +128,6 @@ func queueBacklog(o *options, title string, arguments amqp.Table, priorities int
 		}
 		report(title+": consume", "%.0f/s", rate)
 		n.phase(title + ": draining")
-		return nil
-	})
-}
-
-// manyQueues measures idle durable queues.
-func manyQueues(o *options) error {
-	return withNode(o, func(n *node) error {
-		conn, ch, err := openAMQP(n)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = conn.Close() }()
-		if err := declare(ch, "busy"); err != nil {
-			return err
-		}
-		alone, err := fill(n, "busy", 300_000, 1)
-		if err != nil {
-			return err
-		}
-		rss := n.rss()
-		files := n.files()
-		begin := time.Now()
-		for i := range o.queues {
-			if err := declare(ch, fmt.Sprintf("idle-%05d", i)); err != nil {
-				return err
-			}
-		}
-		report("queues: declare", "%d, %.0f/s", o.queues, float64(o.queues)/time.Since(begin).Seconds())
-		for i := range o.queues {
-			if err := ch.Publish("", fmt.Sprintf("idle-%05d", i), false, false, amqp.Publishing{
-				DeliveryMode: amqp.Persistent,
-				Body:         make([]byte, 100),
-			}); err != nil {
-				return err
-			}
-		}
-		beside, err := fill(n, "busy", 300_000, 1)
-		if err != nil {
-			return err
-		}
-		report("queues: RSS, open files", "%d -> %d MiB, %d -> %d", rss>>20, n.rss()>>20, files, n.files())
-		report("queues: publish rate, 1 queue and all queues", "%.0f/s, %.0f/s", alone, beside)
-		_ = conn.Close()
-		if err := n.restarts("queues"); err != nil {
-			return err
-		}
-		if _, err := drainQueue(n, fmt.Sprintf("idle-%05d", o.queues-1), 1); err != nil {
-			return err
-		}
-		report("queues: open files after the start", "%d", n.files())
 		return nil
 	})
 }

@@ -23,19 +23,6 @@ func (n *node) api() harness.API {
 	return api
 }
 
-// metric returns the value of a metric without labels.
-func (n *node) metric(name string) (float64, error) {
-	page, err := n.api().Try(http.MethodGet, "/metrics", nil)
-	if err != nil {
-		return 0, err
-	}
-	value, found := harness.SumSeries(page, name)
-	if !found {
-		return 0, fmt.Errorf("the metric %s is missing", name)
-	}
-	return value, nil
-}
-
 // awaitSessions waits until the node counts want sessions.
 func (n *node) awaitSessions(want int) error {
 	return await(fmt.Sprintf("%d sessions", want), func() bool {

@@ -24,7 +24,6 @@ type fleet struct {
 	*options
 	n       *node
 	backend bool // run startBackend during each phase
-	extra   int  // further filters of a device: dev/N/set/0 and so on
 	results map[string]phaseResult
 }
 
@@ -35,19 +34,9 @@ type phaseResult struct {
 }
 
 // fleetBesideMosquitto measures both brokers without other load, and compares them.
-func fleetBesideMosquitto(o *options) error { return compareFleets(o, 0) }
-
-// manyFilters is fleetBesideMosquitto for a twentieth of the devices with 100 filters each.
-func manyFilters(o *options) error {
-	fewer := *o
-	fewer.devices = max(o.devices/20, 1)
-	fewer.phases = "reconnect"
-	return compareFleets(&fewer, 98)
-}
-
-func compareFleets(o *options, extra int) error {
-	ours := &fleet{options: o, extra: extra}
-	theirs := &fleet{options: o, extra: extra}
+func fleetBesideMosquitto(o *options) error {
+	ours := &fleet{options: o}
+	theirs := &fleet{options: o}
 	if err := withNode(o, ours.run); err != nil {
 		return err
 	}
@@ -175,20 +164,11 @@ func visit(addr string, device int, expiry time.Duration, fn func(*mqttConn) err
 	return c.disconnect()
 }
 
-func createDevice(addr string, i int) error { return createDeviceWith(addr, i, 0) }
-
-// createDeviceWith creates a device with extra filters besides the usual two.
-func createDeviceWith(addr string, i, extra int) error {
-	prefix := "dev/" + strconv.Itoa(i)
-	filters := []string{commandTopic(i), prefix + "/cfg/#"}
-	for j := range extra {
-		filters = append(filters, prefix+"/set/"+strconv.Itoa(j))
-	}
-	return visit(addr, i, 0, func(c *mqttConn) error { return c.subscribe(filters...) })
-}
-
 func (f *fleet) create() error {
-	return inParallel(f.devices, f.workers, func(i int) error { return createDeviceWith(f.n.MQTT, i, f.extra) })
+	return inParallel(f.devices, f.workers, func(i int) error {
+		config := "dev/" + strconv.Itoa(i) + "/cfg/#"
+		return visit(f.n.MQTT, i, 0, func(c *mqttConn) error { return c.subscribe(commandTopic(i), config) })
+	})
 }
 
 // queue publishes one message of 100 bytes to each device.

@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -26,7 +25,7 @@ const (
 	historyPartitions = 100 // per topic
 
 	// Segments of the smallest size, in bytes, stand for those of the full size.
-	smallSegment, fullSegment = 1 << 20, 64 << 20
+	smallSegment = 1 << 20
 	// largeRecord is the most bytes of a record. The broker links such batches instead of copying them.
 	largeRecord = segment.LargeBatch
 	// openFiles is the limit that the nodes of a history run under.
@@ -72,32 +71,6 @@ func newHistoryNode(o *options, id, segmentBytes int) (*node, error) {
 	n.AddArgs("--node-id", strconv.Itoa(id), "--cluster", peers, "--cluster-data-groups", "1",
 		"--storage-flush-size", fmt.Sprintf("%dKiB", segmentBytes>>10))
 	return n, nil
-}
-
-// fullSizeHistory measures a node with many GiB of random payloads in segments of the full size.
-func fullSizeHistory(o *options) error {
-	report("history", "segments of 64 MiB, 1,000 partitions, at most %d open files, load %s", openFiles, loadAverage())
-	h, err := newHistory(o, fullSegment)
-	if err != nil {
-		return err
-	}
-	defer h.remove()
-
-	measure := func() error { return errors.Join(h.measureRestart(), h.measureFlushes(10)) }
-	if err := measure(); err != nil {
-		return err
-	}
-
-	begin, cpu, profiled := time.Now(), h.CPU(), h.startProfile("grow")
-	want := int64(o.historyGiB) << 30
-	for count, bytes := h.segments(); bytes < want; count, bytes = h.segments() {
-		if err := h.grow(count + 1 + int((want-bytes)/(2*fullSegment))); err != nil { // a segment may exceed the flush size
-			return err
-		}
-	}
-	report("history: writing", "%.0f s, %.0f s of CPU, peak RSS %d MiB",
-		time.Since(begin).Seconds(), (h.CPU() - cpu).Seconds(), h.peak()>>20)
-	return errors.Join(profiled(), measure(), readHistory(h.node))
 }
 
 // measureFlushes reports the cost of publishing and flushing some more segments.
@@ -185,31 +158,6 @@ func (h *history) grow(segments int) error {
 			}
 		}
 	}
-	return nil
-}
-
-// measureRestart restarts the node after kill -9, and reports its start time and what it costs when idle.
-func (h *history) measureRestart() error {
-	const idle = 5 * time.Second
-	time.Sleep(idle) // pending flushes would be replayed
-	h.stop(syscall.SIGKILL)
-	took, err := h.start()
-	if err != nil {
-		return err
-	}
-
-	startCPU := h.CPU()
-	time.Sleep(idle)
-	idleCPU := h.CPU() - startCPU
-	heap, err := h.liveHeap()
-	if err != nil {
-		return err
-	}
-
-	count, bytes := h.segments()
-	report(fmt.Sprintf("history: %d segments, %d MiB", count, bytes>>20),
-		"start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%",
-		took.Seconds(), startCPU.Seconds(), heap>>20, h.files(), 100*idleCPU.Seconds()/idle.Seconds())
 	return nil
 }
 

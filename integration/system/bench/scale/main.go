@@ -1,5 +1,5 @@
 // Command scale measures the broker's memory, open files, CPU time and restart time with
-// large backlogs and many queues, connections, retained messages and sessions.
+// large backlogs and many connections, retained messages and sessions.
 package main
 
 import (
@@ -17,17 +17,13 @@ type options struct {
 	dir      string
 	keep     bool
 	messages int
-	queues   int
 	idle     int
 	retained int
-	sessions int
-	rounds   int
-	users    int
 
 	onlyLogins, onlyUploads bool
 
-	wearTime             time.Duration
-	segments, historyGiB int
+	wearTime time.Duration
+	segments int
 
 	mosquitto        string
 	devices, workers int
@@ -42,29 +38,15 @@ var scenarios = []struct {
 	name string
 	run  func(*options) error
 }{
-	{"amqp-backlog", amqpBacklog},
 	{"priority-backlog", priorityBacklog},
-	{"mqtt-backlog", mqttBacklog},
-	{"kafka-backlog", kafkaBacklog},
-	{"queues", manyQueues},
-	{"console", openConsole},
 	{"idle", idleConnections},
 	{"retained", manyRetained},
-	{"checkpoint", checkpoints},
 	{"fleet", fleetBesideMosquitto},
-	{"fleet-filters", manyFilters},
-	{"fleet-overlap", overlappingFilters},
-	{"fleet-discard", discardedBacklogs},
-	{"fleet-unwanted", unwantedTelemetry},
-	{"fleet-rate", persistentRate},
 	{"fleet-backend", fleetBesideBackend},
-	{"fleet-leaders", sessionsPerLeader},
 	{"wear", diskWear},
 	{"history", longHistory},
-	{"history-full-size", fullSizeHistory},
 	{"history-readings", singleReadings},
 	{"history-failover", backlogAcrossFailover},
-	{"logins", simultaneousLogins},
 	{"storms", storms},
 }
 
@@ -74,17 +56,12 @@ func main() {
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "parent directory of the data directories")
 	flag.BoolVar(&o.keep, "keep", false, "keep the data and the log of each node, and print its command line")
 	flag.IntVar(&o.messages, "messages", 5_000_000, "messages per backlog")
-	flag.IntVar(&o.queues, "queues", 10_000, "durable queues")
 	flag.IntVar(&o.idle, "idle", 15_000, "idle MQTT connections")
 	flag.IntVar(&o.retained, "retained", 1_000_000, "retained messages")
-	flag.IntVar(&o.sessions, "sessions", 10_000, "sessions, each with ten subscriptions")
-	flag.IntVar(&o.rounds, "rounds", 8, "pairs of 10-second runs with the console closed and open")
-	flag.IntVar(&o.users, "users", 1000, "users who log in at once")
 	flag.BoolVar(&o.onlyLogins, "only-logins", false, "run only the storms of failed logins and handshakes")
 	flag.BoolVar(&o.onlyUploads, "only-uploads", false, "run only the storm of large uploads")
 	flag.IntVar(&o.segments, "segments", 16_000, "segments of the history")
 	flag.DurationVar(&o.wearTime, "wear-time", time.Minute, "length of each case of the wear scenario")
-	flag.IntVar(&o.historyGiB, "gib", 20, "size of the history in segments of the full size")
 	flag.StringVar(&o.mosquitto, "mosquitto", "/usr/sbin/mosquitto",
 		"path of the mosquitto binary; empty to skip the comparisons")
 	flag.IntVar(&o.devices, "devices", 100_000, "persistent sessions of the fleet")

@@ -219,31 +219,3 @@ func (m *mqttConn) publish(
 	}
 	return slowest, nil
 }
-
-// drain reads n publishes and acknowledges them.
-func (m *mqttConn) drain(n int) error {
-	var acks []byte
-	for range n {
-		kind, p, err := m.read()
-		if err != nil {
-			return err
-		}
-		if kind&0xF0 != 0x30 {
-			return fmt.Errorf("got packet type %x, want PUBLISH", kind)
-		}
-		at := 2 + int(binary.BigEndian.Uint16(p))
-		acks = append(acks, 0x40, 2, p[at], p[at+1])
-		if m.r.Buffered() > 0 && len(acks) < 4*500 {
-			continue
-		}
-		if _, err := m.Write(acks); err != nil {
-			return err
-		}
-		acks = acks[:0]
-	}
-	if len(acks) > 0 {
-		_, err := m.Write(acks)
-		return err
-	}
-	return nil
-}

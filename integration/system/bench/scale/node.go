@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/system/bench/results"
 )
 
@@ -138,4 +140,44 @@ func loadAverage() string {
 	raw, _ := os.ReadFile("/proc/loadavg")
 	load, _, _ := strings.Cut(string(raw), " ")
 	return load
+}
+
+// withNode runs a scenario on a new node, which is removed after it.
+func withNode(o *options, run func(*node) error) error {
+	n, err := newNode(o)
+	if err != nil {
+		return err
+	}
+	defer n.remove()
+	if _, err := n.start(); err != nil {
+		return err
+	}
+	return run(n)
+}
+
+// withCluster runs a scenario on three new nodes, which are removed after it.
+func withCluster(o *options, run func(*options, []*node) error) error {
+	nodes := make([]*node, 3)
+	seeds := make([]string, len(nodes))
+	for i := range nodes {
+		n, err := newNode(o)
+		if err != nil {
+			return err
+		}
+		defer n.remove()
+		nodes[i] = n
+		if seeds[i], err = ports.Reserve(); err != nil {
+			return err
+		}
+	}
+	err := inParallel(len(nodes), len(nodes), func(i int) error {
+		n := nodes[i]
+		n.AddArgs("--node-id", strconv.Itoa(i+1), "--cluster", seeds[i], "--join", strings.Join(seeds, ","))
+		_, err := n.start()
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return run(o, nodes)
 }
