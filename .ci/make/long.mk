@@ -1,7 +1,7 @@
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-bridges test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate soak
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-bridges test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate
 
 .PHONY: test-long long-suites crash simulate test-cluster chaos fuzz
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -58,10 +58,7 @@ chaos: build ## inject random faults on three nodes for MINUTES (default 60); TE
 test-ordinary: build ## an ordinary installation with 3,000 devices; fails on any refusal, discard or disconnect; with DURATION=40m also on growth
 	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/system/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
 	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v ./integration/system/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
-
-.PHONY: soak
-soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
-	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/system/soak -duration $(or $(DURATION),10m)
+	$(USE_BIN) $(GO) test -count=1 -timeout 1h -v ./integration/system/ordinary -run Churn -churn 6000
 
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)

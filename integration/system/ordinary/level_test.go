@@ -62,18 +62,19 @@ func wantLevel(t *testing.T, samples []sample) {
 		name   string
 		of     func(sample) float64
 		factor float64 // growth that is tolerated as noise
+		slack  float64 // the least tolerance, for a node with few clients
 	}{
-		{"heap in MiB", func(s sample) float64 { return s.heap }, 1.1},
-		{"disk in MiB", func(s sample) float64 { return s.disk }, 1.15},
-		{"open files", func(s sample) float64 { return s.files }, 1.02},
-		{"goroutines", func(s sample) float64 { return s.goroutines }, 1.02},
-		{"p99 in ms", func(s sample) float64 { return s.p99.Seconds() * 1000 }, 2},
+		{"heap in MiB", func(s sample) float64 { return s.heap }, 1.1, 8},
+		{"disk in MiB", func(s sample) float64 { return s.disk }, 1.15, 24},
+		{"open files", func(s sample) float64 { return s.files }, 1.02, 8},
+		{"goroutines", func(s sample) float64 { return s.goroutines }, 1.02, 5},
+		{"p99 in ms", func(s sample) float64 { return s.p99.Seconds() * 1000 }, 2, 0},
 	} {
 		before, after := mean(third, figure.of), mean(last, figure.of)
 		t.Logf("%s: %.1f in the third quarter, %.1f in the last", figure.name, before, after)
-		if after > before*figure.factor {
-			t.Errorf("%s: got %.1f in the last quarter, want at most %v times the %.1f of the third",
-				figure.name, after, figure.factor, before)
+		if limit := max(before*figure.factor, before+figure.slack); after > limit {
+			t.Errorf("%s: got %.1f in the last quarter, want at most %.1f after the %.1f of the third",
+				figure.name, after, limit, before)
 		}
 	}
 }

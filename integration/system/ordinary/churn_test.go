@@ -1,44 +1,81 @@
-package soak
+package ordinary
 
 import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"flag"
 	"fmt"
 	"testing"
+	"time"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
+
+var churnRounds = flag.Int("churn", 2*lifetime, "rounds that create and remove state; growth is checked from 3,000 rounds")
+
+const (
+	// minChurnRounds is the shortest run whose first half fills the caches and the write-ahead log.
+	minChurnRounds  = 3000
+	churnInterval   = 100 * time.Millisecond
+	roundsPerSample = 10
+)
+
+// The churn has a node of its own, because deleting queues and sessions discards their messages.
+func TestChurnLeavesNothingBehind(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	in := installation{nodes: []node{{Addresses: b.Addresses, dir: b.Dir}}}
+	w := newChurn(t, b)
+
+	var samples []sample
+	pace := time.Tick(churnInterval)
+	for round := range *churnRounds {
+		<-pace
+		w.run(round)
+		if round%roundsPerSample == 0 {
+			samples = append(samples, in.sample(t))
+		}
+	}
+
+	if code := b.Stop(); code != 0 {
+		t.Errorf("the broker's exit code: got %d, want 0", code)
+	}
+	if *churnRounds >= minChurnRounds {
+		wantLevel(t, samples)
+	}
+}
 
 // lifetime is the number of rounds for which a retained message, session or queue
 // exists. Names are not reused, so anything left behind accumulates.
 const lifetime = 50
 
-// workload creates and removes state while the amount of live data stays constant.
-type workload struct {
+// churn creates and removes state while the amount of live data stays constant.
+type churn struct {
 	t         *testing.T
 	broker    *harness.Broker
 	publisher mqtt.Client
 	payload   []byte // incompressible
 }
 
-func newWorkload(t *testing.T, b *harness.Broker) *workload {
-	w := &workload{t: t, broker: b, publisher: b.DialMQTT(t, "publisher"), payload: make([]byte, 256<<10)}
+func newChurn(t *testing.T, b *harness.Broker) *churn {
+	w := &churn{t: t, broker: b, publisher: b.DialMQTT(t, "publisher"), payload: make([]byte, 256<<10)}
 	rand.Read(w.payload)
 	return w
 }
 
-func (w *workload) run(round int) {
+func (w *churn) run(round int) {
 	w.retained(round)
 	w.sessions(round)
 	w.queues(round)
 	w.connections(round)
 }
 
-func (w *workload) retained(round int) {
+func (w *churn) retained(round int) {
 	retain := func(topic string, size int) {
 		harness.WaitToken(w.t, w.publisher.Publish(topic, 1, true, w.payload[:size]))
 	}
@@ -52,7 +89,7 @@ func (w *workload) retained(round int) {
 
 // sessions leaves a persistent session offline with one message, and resumes and
 // removes an old one.
-func (w *workload) sessions(round int) {
+func (w *churn) sessions(round int) {
 	t, message := w.t, w.payload[:1<<10]
 	received := make(chan []byte, 8)
 	connect := func(round int, clean bool) mqtt.Client {
@@ -83,7 +120,7 @@ func (w *workload) sessions(round int) {
 
 // queues fills a new durable queue and deletes an old one. It drops the connection
 // with an exclusive queue and an unacknowledged delivery.
-func (w *workload) queues(round int) {
+func (w *churn) queues(round int) {
 	t, name := w.t, fmt.Sprint("queue-", round)
 	_, ch, socket, err := w.broker.OpenAMQP()
 	harness.Must(t, err)
@@ -113,7 +150,7 @@ func (w *workload) queues(round int) {
 
 // connections drops an MQTT subscriber that has a will, and opens and closes a
 // Kafka connection.
-func (w *workload) connections(round int) {
+func (w *churn) connections(round int) {
 	t, id := w.t, fmt.Sprint("device-", round)
 	c, socket, err := w.broker.OpenMQTT(id, func(o *mqtt.ClientOptions) { o.SetWill("will/"+id, "offline", 1, false) })
 	harness.Must(t, err)
