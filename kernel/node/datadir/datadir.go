@@ -66,7 +66,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 7
+const nodeFileFormat = 8
 
 const (
 	NodeFileName = "node.json"
