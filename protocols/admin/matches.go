@@ -54,6 +54,7 @@ func (c *caller) matchRules(set kernel.RuleSet, role string) *match.Report {
 		Role:           role,
 		Authenticators: c.s.broker.Authenticators(),
 		Stored:         storedObjects{c},
+		Topology:       c.s.topology,
 	}))
 }
 

@@ -126,10 +126,15 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 			}
 
 			added := e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect, Except: except}, prefix)
-			if effect == "deny" {
-				return e.addRules(c, words[0], added)
+			if effect == "allow" && !c.preview.dryRun {
+				c.preview = nil // an allow rule stops nothing
 			}
-			return e.addAllowRules(c, words[0], added)
+
+			add := func() error { return e.addRules(c, words[0], added) }
+			if effect == "allow" && e.isRole {
+				return e.a.grantToRole(c, words[0], add)
+			}
+			return add()
 		})
 
 	if effect == "deny" {

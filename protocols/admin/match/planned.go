@@ -13,7 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Planned examines the objects of a Draft, each in the state after all changes. A missing object has an empty report.
@@ -44,6 +43,13 @@ func (d *Draft) Planned(service *topology.Service, authenticators Authenticators
 // Directory returns the planned users and permissions.
 func (p *Planned) Directory() *access.Directory { return p.now.Directory().Next(p.after.State()) }
 
+// Size returns the number of planned topics and users.
+func (p *Planned) Size() (size int) {
+	p.after.State().Topics(func(*kernel.Topic) { size++ })
+	p.after.State().Users(func(*kernel.User) { size++ })
+	return size
+}
+
 // Policy is the function Policy for a planned policy.
 func (p *Planned) Policy(ctx context.Context, tenant string, operator bool, name string) Report {
 	planned, ok := p.after.State().Policy(tenant, operator, name)
@@ -60,81 +66,24 @@ func (p *Planned) UserRules(ctx context.Context, tenant, user string, isMQTT boo
 	if !ok {
 		return Report{}
 	}
-	set, others := *stored, *stored
+	set := *stored
 	if isMQTT {
 		set.ACLs = kernel.ACLs{}
-		others.MQTT = slices.DeleteFunc(slices.Clone(set.MQTT), func(r kernel.MQTTRule) bool { return !r.Deny })
 	} else {
 		set.MQTT = nil
-		others.ACLs = kernel.ACLs{}
 	}
-
-	report := Rules(ctx, p.after, RuleQuery{Rules: set, Authenticators: p.authenticators, Stored: p.stored})
-	if _, isLocal := p.after.State().User(user); isLocal && ctx.Err() == nil {
-		without, _, _ := p.after.State().Apply([]catalog.Op{catalog.PutRuleSet{Set: others}}) // the tenant exists
-		report.Warnings = append(report.Warnings, p.idleRules(&set, p.Directory().Next(without))...)
-	}
-	return report
+	return p.rules(ctx, set, "")
 }
 
-// otherName is a client ID, and is appended to a name to get one that only a prefix matches.
-const otherName = "~other"
-
-// idleRules warns of a local user's allow rules that a denial overrides, or that allow only what is allowed without them.
-func (p *Planned) idleRules(set *kernel.RuleSet, without *access.Directory) (warnings []string) {
-	test := func(rule string, mayOverlap bool, decide func(*access.Directory) []access.Decision) {
-		isRefused := func(d access.Decision) bool { return !d.Allowed }
-		isNotDenied := func(d access.Decision) bool { return d.Allowed || (d.Rule.ACL == nil && d.Rule.MQTT == nil) }
-		switch with, before := decide(p.Directory()), decide(without); {
-		case len(with) == 0:
-		case !mayOverlap && !slices.ContainsFunc(with, isNotDenied):
-			warnings = append(warnings, fmt.Sprintf("the rule %s adds nothing: %s overrides it", rule, with[0].Rule.String()))
-		case !slices.ContainsFunc(before, isRefused):
-			warnings = append(warnings, fmt.Sprintf("the rule %s adds nothing: %s already allows this", rule, before[0].Rule.String()))
-		}
-	}
-
-	values := strings.NewReplacer("{{", "{", access.PlaceholderUser, set.User, access.PlaceholderClient, otherName)
-	for _, r := range set.MQTT {
-		test("allow mqtt '"+r.Filter+"'", kernel.HasWildcard(r.Filter), func(dir *access.Directory) (list []access.Decision) {
-			for _, action := range []kernel.Action{kernel.Read, kernel.Write} {
-				if !r.Deny && r.Actions.Has(action) {
-					list = append(list, dir.Rights(set.User, set.Tenant, otherName).MQTT(action, values.Replace(r.Filter)))
-				}
-			}
-			return list
-		})
-	}
-
-	tenant, _ := p.after.Tenant(set.Tenant) // the rules have one
-	for acl := range set.ACLs.All() {
-		test(describeACL(acl), false, func(dir *access.Directory) []access.Decision {
-			return decideACL(p.topology.ActorIn(dir, tenant, kernel.NewOwner(set.User)), acl)
-		})
-	}
-	return slices.Compact(warnings)
-}
-
-// decideACL decides the requests that an allow rule is meant for.
-func decideACL(client *topology.Client, acl kernel.ACL) (list []access.Decision) {
-	if acl.Deny || acl.Resource == kernel.ResourceCluster {
-		return nil
-	}
-	if acl.Prefix || acl.Name == kernel.AnyName {
-		acl.Name += otherName
-	}
-
-	checker := client.Checker()
-	for _, op := range acl.Resource.Operations() {
-		if acl.Operation != op && acl.Operation != kernel.OpAll {
-			continue
-		}
-		list = append(list, checker.Operation(op, access.KindOf(acl.Resource), acl.Name))
-		if acl.Resource == kernel.ResourceQueue && op == kernel.OpWrite {
-			list = append(list, checker.Publish(kernel.ExchangeDefault, acl.Name))
-		}
-	}
-	return list
+func (p *Planned) rules(ctx context.Context, set kernel.RuleSet, role string) Report {
+	return Rules(ctx, p.after, RuleQuery{
+		Rules:          set,
+		Role:           role,
+		Authenticators: p.authenticators,
+		Stored:         p.stored,
+		Topology:       p.topology,
+		isInView:       true,
+	})
 }
 
 // Role examines the tags, patterns and rules of a role.
@@ -152,7 +101,7 @@ func (p *Planned) Role(ctx context.Context, name string) (report Report) {
 		}
 
 		set := kernel.RuleSet{Tenant: r.Tenant, MQTT: r.MQTT, ACLs: r.ACLs}
-		part := Rules(ctx, p.after, RuleQuery{Rules: set, Role: name, Authenticators: p.authenticators, Stored: p.stored})
+		part := p.rules(ctx, set, name)
 		report.Matches = append(report.Matches, part.Matches...)
 		report.Warnings = slices.Concat(report.Warnings, PatternWarnings(patterns...), part.Warnings)
 		report.Partial = report.Partial || part.Partial

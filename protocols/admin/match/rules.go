@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -21,6 +22,9 @@ type RuleQuery struct {
 	Role           string
 	Authenticators Authenticators
 	Stored         Stored
+	Topology       *topology.Service
+
+	isInView bool // the view already has the rules
 }
 
 // Stored lists the objects that are not in the catalog. An error makes a report partial.
@@ -70,6 +74,8 @@ func Rules(ctx context.Context, view *metacache.View, q RuleQuery) Report {
 	} else {
 		c.examineUser()
 	}
+
+	c.warnOfIdleRules()
 
 	hasTenant := false
 	c.state.Tenants(func(t *kernel.Tenant) {
