@@ -166,3 +166,56 @@ func TestWebhookKeepsAnOmittedSecretAndOwner(t *testing.T) {
 	n.run(0, "apply --yes", hook+`, dest-secret: ""}}]`, "value.dest-secret")
 	n.run(0, "diff", hook+`, dest-secret: ""}}]`)
 }
+
+func TestPlanAndCommandWarnOfTheSameIdleRulesOfARole(t *testing.T) {
+	n := start(t)
+	const file = `
+roles: [{name: r, permissions: [{vhost: /, read: ".*", mqtt: [MQTT],
+  acls: [{effect: deny, access: read, resource: queue, name: pay}, ACLS]}]}]`
+	n.run(0, "apply", strings.NewReplacer("MQTT", "", "ACLS", "").Replace(file))
+
+	plan := n.run(1, "diff", strings.NewReplacer(
+		"MQTT",
+		"{effect: allow, access: read, filter: dev}",
+		"ACLS",
+		"{effect: allow, access: read, resource: queue, name: pay}, {effect: allow, access: readwrite, resource: queue, name: jobs}",
+	).Replace(file), "already allows this", "overrides it", "--others")
+	commands := n.trivium("rule allow --role r read mqtt dev", "already allows this", "--others") +
+		n.trivium("rule allow --role r read queue pay", "overrides it") +
+		n.trivium("rule allow --role r readwrite queue jobs")
+
+	for _, out := range []string{plan, commands} {
+		if strings.Count(out, "adds nothing") != 2 {
+			t.Errorf("output: got %s, want one warning each for dev and pay, and none for jobs", out)
+		}
+	}
+}
+
+func TestPlanAppliesOnlyAdministratorsPoliciesToTheQueueOfAShovel(t *testing.T) {
+	n := start(t)
+	n.run(0, "apply --yes", `
+users: [{name: app, tags: [policymaker]}]
+parameters: [{vhost: /, component: shovel, name: hook,
+  value: {src-exchange: amq.topic, src-exchange-key: a, dest-uri: "http://hook.invalid/"}}]`)
+	wait.Equal(t, "the number of queues", 1, func() int { return len(harness.Get[[]object](t, n.API(), "queues")) })
+	const policy = `policies: [{vhost: /, name: p, pattern: ".*", definition: {max-length: 1}`
+
+	n.run(1, "diff", policy+"}]", "applies to 1 queue", "risk: it can discard messages")
+	n.run(1, "diff", policy+", user: app}]", "matches no queue")
+}
+
+func TestExportHasTheSettingsOfALogWithoutADeclaredQueue(t *testing.T) {
+	n := start(t)
+	publish(t, n.channel("/"), "", "readings", 1)
+	n.trivium("topic alter readings --config retention.ms=2592000000")
+	exported := n.export()
+	n.run(0, "diff", exported)
+
+	rebuilt := node{harness.Start(t), t}
+	rebuilt.run(0, "apply", exported)
+
+	rebuilt.run(0, "diff", exported)
+	if got := harness.Get[object](t, rebuilt.API(), "topics/%2F/readings")["retention_ms"]; got != 2592000000.0 {
+		t.Errorf("retention on a new node: got %v, want 30 days", got)
+	}
+}

@@ -195,7 +195,6 @@ func (p *Plan) applyAccess(ctx context.Context, w *writer) {
 func (p *Plan) applyPolicies(ctx context.Context, w *writer) {
 	byVHost := map[string][]kernel.Policy{}
 	for _, policy := range p.policies {
-		policy.Author = cmp.Or(policy.Author, kernel.Unrestricted) // only administrators import
 		policy.Author = p.departureOf(policy.Author).Declarer(policy.Author, policy.Tenant)
 		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
 	}

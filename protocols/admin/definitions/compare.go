@@ -113,6 +113,8 @@ type Changes struct {
 	cluster *document               // has only the objects in tenants, and those that belong to no tenant
 	tenants map[string]bool         // that the file names
 	logs    map[objectID]*logChange // by the topic or queue that has the settings
+	// successors are the changed users who must be administrators before another one is demoted.
+	successors []userEntry
 }
 
 // Compare compares a file with the cluster, and changes nothing. A field that a listed object omits means its

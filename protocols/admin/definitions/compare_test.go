@@ -169,6 +169,7 @@ var notCompared = map[string]string{
 	"users.mosquitto_hash":     "as bcrypt_hash",
 	"users.scram_keys":         "they count only with their checksum; see TestPasswordIsComparedInEveryForm",
 	"users.scram_checksum":     "as scram_keys",
+	"topics.implicit":          "it has no effect on a created topic",
 	"parameters.stopped":       "only a shovel has it",
 	"parameters.by_rule":       "only queues and bindings have it",
 	"policies.by_rule":         "only queues and bindings have it",
@@ -475,6 +476,41 @@ func TestOperatorPolicyWithRetentionIsAppliedInEveryForm(t *testing.T) {
 
 		if got := b.Topology.Policies(); len(got) != 1 || !got[0].Operator {
 			t.Errorf("policies after applying %s: got %v, want one operator policy", text, got)
+		}
+	}
+}
+
+func TestEveryStepOfApplyLeavesAnAdministrator(t *testing.T) {
+	b := openCluster(t)
+	for _, file := range []string{
+		"users: [{name: guest, roles: [a]}]\nroles: [{name: a, tags: [administrator]}]",
+		"users: [{name: guest, roles: [b]}]\nroles: [{name: a}, {name: b, tags: [administrator]}]",
+		"users: [{name: ann, password: secret, roles: [a]}]\nroles: [{name: a, tags: [administrator]}, {name: b}]",
+		"users: [{name: guest, tags: [administrator]}]\nroles: [{name: a}]",
+	} {
+		check := func(int64, int64) {
+			if dir := b.View.Directory(); !dir.IsAdministrator("guest") && !dir.IsAdministrator("ann") {
+				t.Errorf("while applying %q: got no administrator, want one", file)
+			}
+		}
+
+		brokertest.Must(t, compareText(t, b, file).Apply(t.Context(), Importer{Connect: connectTo(b), Progress: check}))
+
+		if left := compareText(t, b, file).Changes; len(left) > 0 {
+			t.Errorf("after applying %q: got %s, want no changes", file, jsonText(left))
+		}
+	}
+}
+
+func TestPlanBeyondTheLimitOfReportsStillHasEveryRisk(t *testing.T) {
+	var revoked []Revocation
+	for i := range maxReportsCost/requestCost + 1 {
+		revoked = append(revoked, Revocation{Name: fmt.Sprint("ext:ca:pump", i)})
+	}
+
+	for _, change := range compareText(t, openCluster(t), jsonText(fields{"revoked_identities": revoked})).Changes {
+		if change.Risk == "" {
+			t.Fatalf("%s: got no risk, want one", change.Object())
 		}
 	}
 }

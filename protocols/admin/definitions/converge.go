@@ -15,7 +15,8 @@ import (
 // The steps are ordered so that no state in between allows or discards what neither the cluster nor the file does, and
 // so that a replacement exists before what it replaces is deleted:
 //
-//  1. Add the new restrictions: revocations, topic permissions and denials.
+//  1. Add the new restrictions: revocations, topic permissions and denials. If an administrator is demoted, give the
+//     new ones their tag.
 //  2. Create and update all objects. Rules keep their old denials, and users their old roles. All policies of a tenant,
 //     including the pruned ones, change in one commit after the targets of dead letters. The settings of a log change
 //     before that commit, unless they rely on a new policy.
@@ -74,6 +75,9 @@ func (c *Changes) Apply(ctx context.Context, by Importer) error {
 	for i := range c.Changes {
 		s.schedule(&c.Changes[i])
 	}
+	for _, u := range c.successors {
+		s.scheduleSuccessor(u)
+	}
 
 	w := newWriter(by)
 	defer w.close()
@@ -130,6 +134,18 @@ func (s *steps) scheduleUser(old *userEntry, next userEntry) {
 		s.takeRoles.add(userKind, onlyRoles)
 	}
 	s.add.add(userKind, &next)
+}
+
+// scheduleSuccessor makes a user an administrator in the first step. Roles and users change in separate commits, and an
+// interruption between them could otherwise leave no administrator. The user has the tag itself until it has its roles.
+func (s *steps) scheduleSuccessor(u userEntry) {
+	tags := *cmp.Or(u.Tags, &Tags{})
+	if !slices.Contains(tags, kernel.TagAdministrator) {
+		s.takeRoles.add(userKind, &userEntry{Name: u.Name, UserSettings: UserSettings{Tags: &tags}})
+		u.Tags = new(append(Tags{kernel.TagAdministrator}, tags...))
+	}
+	u.Roles = nil
+	s.restrict.add(userKind, &u)
 }
 
 // scheduleRules writes a list of rules, in which grants and denials are mixed, in up to three steps. It first adds the

@@ -317,13 +317,21 @@ func RetentionMillis(r kernel.Retention) int64 {
 	return -1
 }
 
+// isExportedTopic reports whether a log is a created topic, or has settings and no declared queue that could hold them.
+// The history that a deleted queue has left is not exported, because a created topic would receive messages again.
+func (e *exporter) isExportedTopic(t *kernel.Topic) bool {
+	hasOwnSettings := t.Kept && t.Queue == nil && len(t.Config) > 0 && topology.IsLog(t)
+	return t.Log || (hasOwnSettings && e.b.View.State().ShareGroupCount(t.ID) > 0)
+}
+
 func (e *exporter) topics(add func(any)) {
 	isExported := func(t *kernel.Topic) bool {
-		return e.selected[t.Tenant] && (t.Log || (e.complete && topology.IsLog(t)))
+		return e.selected[t.Tenant] && (e.isExportedTopic(t) || (e.complete && topology.IsLog(t)))
 	}
 	for _, t := range e.b.Status.Topics(isExported) {
 		v := describeTopic(t.Topic)
 		v.VHost = e.vhostField(t.Tenant)
+		v.Implicit = Bool(!t.Log)
 		if e.b.Settings().SpreadByDefault && t.Partitions > 1 { // an import must not spread an older topic
 			v.Config[kernel.Placement] = t.Config.Get(kernel.Placement)
 		}
@@ -407,7 +415,7 @@ func (e *exporter) sectionOf(tenant string, b *kernel.Binding) string {
 		return "bindings"
 	}
 	if t, ok := e.b.Status.Topic(tenant, kernel.Plain, b.Queue); ok &&
-		(t.Log || e.complete) && b.Exchange != kernel.ExchangeDefault {
+		(e.isExportedTopic(t.Topic) || e.complete) && b.Exchange != kernel.ExchangeDefault {
 		return "topic_bindings"
 	}
 	return ""

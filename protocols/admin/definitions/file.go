@@ -234,6 +234,8 @@ type Topic struct {
 	RetentionBytes *int64 `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
 	Config TopicConfig `json:"config,omitempty"`
+	// Implicit means that a log which exists without having been created as a topic only gets the settings.
+	Implicit Bool `json:"implicit,omitempty"`
 }
 
 // TopicConfig holds settings of a topic or of a Kafka group, which are not validated.

@@ -193,7 +193,8 @@ func (c *Changes) compareTopic(l *logChange, v *Topic) ([]Difference, error) {
 		return nil, nil
 	}
 
-	if !l.stored.Log {
+	l.next.Log = l.stored.Log || !bool(v.Implicit)
+	if l.next.Log != l.stored.Log {
 		list = append(list, Difference{Field: "declared_as_topic", Cluster: "false", File: "true"})
 	}
 	return append(list, differences(new(describeTopic(l.stored)), new(describeTopic(&l.next)), "config")...), nil
@@ -203,7 +204,7 @@ func (c *Changes) compareTopic(l *logChange, v *Topic) ([]Difference, error) {
 func (l *logChange) check(conn *broker.Conn) error {
 	// A queue that the same change makes a topic would fail the dry run.
 	count := l.next.Partitions
-	growsAsTopic := !l.stored.Log && count > l.stored.Partitions && count <= topology.MaxPartitions
+	growsAsTopic := l.next.Log && !l.stored.Log && count > l.stored.Partitions && count <= topology.MaxPartitions
 	if count != l.stored.Partitions && !growsAsTopic {
 		if err := conn.AddPartitions(l.next.Name, count, true); err != nil {
 			return err

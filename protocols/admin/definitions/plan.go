@@ -462,6 +462,7 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 	if old, ok := p.b.View.State().Policy(vhost, operator, name); ok {
 		policy.Author = cmp.Or(policy.Author, old.Author)
 	}
+	policy.Author = cmp.Or(policy.Author, kernel.Unrestricted) // only administrators import
 
 	if p.policyTotals[vhost] == nil {
 		p.policyTotals[vhost] = p.b.Topology.PolicyTotals(vhost, p.dropped)

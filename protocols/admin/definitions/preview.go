@@ -19,11 +19,8 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 	if len(c.Changes) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, match.MaxTime)
-	defer cancel()
 
 	planned := c.plannedCatalog(plan)
-	isPartial := false
 	for i := range c.Changes {
 		change := &c.Changes[i]
 		if lines := c.omittedLines(change, planned); len(lines) > 0 && change.Impossible == "" {
@@ -33,23 +30,10 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 		if change.Impossible == "" {
 			change.Risk = c.riskOf(change, planned)
 		}
-		if change.Action == Delete {
-			continue
-		}
-
-		report := c.examine(ctx, change.want, planned)
-		isPartial = isPartial || report.Partial
-		for _, m := range report.Matches {
-			change.Matches = append(change.Matches, m.Text)
-		}
-		for _, warning := range report.Warnings {
-			c.file.report(false, change.id.problem(warning))
-		}
 	}
 
-	if isPartial {
-		c.file.report(false, Problem{Kind: "plan", Name: "matches", Reason: "not everything was examined, so more may match"})
-	}
+	c.addReports(ctx, planned)
+	c.findSuccessors(planned)
 	if name := planned.LostAdministrator(); name != "" {
 		c.protectAdministrator(name)
 	}
@@ -57,6 +41,53 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 		l.isEarly = l.stored != nil && !match.Shortens(planned.Retention(&l.next), c.b.View.Retention(&l.next))
 	}
 	c.findStops(plan, planned)
+}
+
+// The reports of a plan are limited by their cost in examined objects, so that a slow node shows what a fast one does.
+// Beyond the limit, only the warnings that need no search are given. No risk and no refusal depends on a report.
+const (
+	maxReportsCost = 1_000_000
+	// requestCost stands for a report's requests to the data groups.
+	requestCost = 2000
+	// maxReportsTime ends the reports if data groups do not answer.
+	maxReportsTime = 10 * match.MaxTime
+)
+
+// searchingKinds are the kinds whose reports search the topics or the users.
+var searchingKinds = []*kind{policyKind, operatorPolicyKind, roleKind, mqttRulesKind, aclsKind, revocationKind}
+
+// addReports adds the matches and warnings of the creations and updates.
+func (c *Changes) addReports(ctx context.Context, planned *match.Planned) {
+	ctx, endSearches := context.WithTimeout(ctx, maxReportsTime)
+	defer endSearches()
+
+	searches := maxReportsCost / (requestCost + planned.Size())
+	isPartial := false
+	for i, change := range slices.Backward(c.Changes) { // policies before the rules, which can be many
+		if change.Action == Delete {
+			continue
+		}
+
+		report := c.examine(ctx, change.want, planned)
+		isPartial = isPartial || report.Partial
+		for _, m := range report.Matches {
+			c.Changes[i].Matches = append(c.Changes[i].Matches, m.Text)
+		}
+		for _, warning := range report.Warnings {
+			c.file.report(false, change.id.problem(warning))
+		}
+
+		if slices.Contains(searchingKinds, change.id.kind) {
+			searches--
+		}
+		if searches < 0 {
+			endSearches()
+		}
+	}
+
+	if isPartial {
+		c.file.report(false, Problem{Kind: "plan", Name: "matches", Reason: "not everything was examined, so more may match"})
+	}
 }
 
 // plannedCatalog returns the catalog after the changes.
@@ -152,6 +183,20 @@ func (c *Changes) protectAdministrator(name string) {
 		isRole := change.id.kind == roleKind && slices.Contains(u.Roles, change.Name)
 		if isRole || change.id == (objectID{kind: userKind, name: name}) {
 			c.Changes[i].Impossible = "it would remove the last administrator; give a user with a password `tags: [administrator]`"
+		}
+	}
+}
+
+// findSuccessors fills c.successors if a user or a role loses the tag administrator.
+func (c *Changes) findSuccessors(planned *match.Planned) {
+	demotion := Difference{Field: "tags", Cluster: jsonText(kernel.TagAdministrator)}
+	if !slices.ContainsFunc(c.Changes, func(change Change) bool { return slices.Contains(change.Differences, demotion) }) {
+		return
+	}
+
+	for _, change := range c.Changes {
+		if change.id.kind == userKind && change.Action != Delete && planned.Directory().IsAdministrator(change.Name) {
+			c.successors = append(c.successors, *valueOf[userEntry](change.want))
 		}
 	}
 }
