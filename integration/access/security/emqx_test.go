@@ -166,6 +166,25 @@ func TestEMQXSuperuserHasOnlyTopicsThatNoRuleDenies(t *testing.T) {
 	}
 }
 
+func TestDenialOfTheTopicExchangeStopsRunningSubscriptionsOfASuperuser(t *testing.T) {
+	f := startFleet(t, true)
+	root := wiretest.Open(t, f.MQTT, deviceLogin("root", "root"))
+	wantSubscriptions(root, wire.Success, "dev/#")
+	member := wiretest.Open(t, f.MQTT, deviceLogin("d1", "d1"))
+	wantSubscriptions(member, wire.Success, "$share/g/dev/d1/#")
+
+	f.API().Must(t, "PUT", "rules/%2F/*", `{"acls": [{"effect": "deny", "access": "read", "resource": "exchange", "name": "amq.topic"}]}`)
+
+	member.WantEnd(wire.NotAuthorized)
+	publisher := wiretest.Open(t, f.MQTT, deviceLogin("d2", "d2"))
+	publisher.Publish("dev/d2/key", "denied")
+	wait.AtLeast(t, "withheld messages", 1, func() int { return f.Discards(t)["read_denied"] })
+
+	f.API().Must(t, "DELETE", "rules/%2F/*", nil)
+	publisher.Publish("dev/d2/key", "allowed")
+	root.WantMessages(false, "allowed")
+}
+
 func TestEMQXRolesGrantOnlyTheirMQTTRules(t *testing.T) {
 	f := startFleet(t, false, "--auth-http-roles", "device", "--auth-http-tenants", "plant")
 	f.API().Must(t, "PUT", "vhosts/plant", nil)

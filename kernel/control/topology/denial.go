@@ -35,7 +35,8 @@ func IsDeniedByRule(err error) bool {
 }
 
 // Enforce returns nil if a decision about the user allows. Otherwise it logs and counts the denial with its
-// rule, and returns CodeAccessRefused, or only returns access.ErrUnanswered. The error may keep the strings of the decision.
+// rule, and returns CodeAccessRefused. The error may keep the strings of the decision. If an access.TopicAuthorizer
+// has given no answer, Enforce reports no denial and returns access.ErrUnanswered.
 func (c *Client) Enforce(d access.Decision) error { return c.denied(c.refusal(d)) }
 
 // refusal returns the denial of a decision, or nil if it allows.

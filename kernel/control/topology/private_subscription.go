@@ -30,12 +30,12 @@ type ReadCheck struct {
 // filter of a subscription. It does not block or retain topic, and looks at it only if the filter is
 // not wholly permitted.
 func (c *Client) MayReceive(check *ReadCheck, filter, topic string) bool {
-	if !c.hadMQTTRules.Load() && !c.Rights().HasMQTTRules() {
+	p := c.Permissions()
+	r := p.rights
+	if !c.hadMQTTRules.Load() && !r.Delegated() {
 		return true // the whole filter was authorized, and losing that ends the subscription
 	}
 
-	p := c.Permissions()
-	r := p.rights
 	if check.serial != p.serial {
 		check.serial = p.serial
 		check.whole = kernel.IsShare(filter) || r.WholeDelivery(filter)

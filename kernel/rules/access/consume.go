@@ -57,8 +57,11 @@ func (c Checker) SharedSubscription(addr kernel.ShareGroupAddress) Decision {
 
 // UnlessSubscriptionDenied refuses a shared subscription only if a rule denies it. It does not block.
 func (r *Rights) UnlessSubscriptionDenied(addr kernel.ShareGroupAddress) Decision {
-	if rule, _ := r.mqttRuleFor(kernel.Read, addr.Topic); rule.Denies() && !addr.IsOwn() {
-		return Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: addr.Topic}.decide(rule)
+	d := r.unlessReadDenied(addr.Topic)
+	// As in SharedSubscription, a group on a queue or Kafka topic needs no right on kernel.ExchangeTopic.
+	exempt := addr.IsOwn() || (addr.Kind == kernel.Plain && d.Rule.Source == ACL)
+	if !d.Allowed && !exempt {
+		return d
 	}
 	return r.UnlessGroupDenied(kernel.OpRead, addr)
 }

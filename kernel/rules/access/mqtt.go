@@ -261,16 +261,27 @@ func (c Checker) PrivateSubscription(kind kernel.TopicKind, filter string) Decis
 // It does not block.
 func (r *Rights) WholeDelivery(filter string) bool {
 	if r.Delegated() {
-		rule, _ := r.mqttRuleFor(kernel.Read, filter)
-		return !rule.Denies()
+		return r.unlessReadDenied(filter).Allowed
 	}
 	return r.MQTT(kernel.Read, filter).Allowed
 }
 
 // Delivery reports whether a subscription that PrivateSubscription has allowed gets a message. It does not block.
 func (r *Rights) Delivery(filter, topic string) bool {
+	if r.Delegated() {
+		return r.unlessReadDenied(literal(topic)).Allowed
+	}
 	if rule, found := r.mqttRuleFor(kernel.Read, literal(topic)); found {
 		return !rule.Denies()
 	}
-	return r.Delegated() || r.withoutMQTTRules(kernel.Read, filter).Allowed || r.withoutMQTTRules(kernel.Read, topic).Allowed
+	return r.withoutMQTTRules(kernel.Read, filter).Allowed || r.withoutMQTTRules(kernel.Read, topic).Allowed
+}
+
+// unlessReadDenied refuses only if an MQTT rule, or a rule on kernel.ExchangeTopic, denies reading some topic of a
+// filter. It does not block.
+func (r *Rights) unlessReadDenied(filter string) Decision {
+	if rule, _ := r.mqttRuleFor(kernel.Read, filter); rule.Denies() {
+		return Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: filter}.decide(rule)
+	}
+	return r.UnlessExchangeDenied(kernel.OpRead, kernel.ExchangeTopic)
 }
