@@ -286,7 +286,7 @@ func (b *Builder) table(p *Properties, routingKey string) error {
 		}
 
 		text, ok, plain := b.valueText(w.Tag, w.Value)
-		exact = exact || !plain
+		exact = exact || !plain || name == kernel.HeaderReplyToTopic // see Reader.offerReply
 		if ok {
 			b.add(b.storedName(name), text)
 		}

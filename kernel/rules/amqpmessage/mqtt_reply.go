@@ -19,8 +19,9 @@ const binaryCorrelationPrefix = "base64:"
 // offerReply sets reply_to and correlation_id for a request with a Response Topic. It
 // reports whether it set correlation_id.
 func (r *Reader) offerReply() bool {
-	// An AMQP publisher's message is delivered as published.
-	if r.responseTopic == nil || r.Properties.Has(HasReplyTo) || (r.hasExchange && r.deaths == nil) {
+	// An AMQP publisher's message is delivered as published. Its table identifies it, because shovels and routes also
+	// give the messages of other protocols an exchange.
+	if r.responseTopic == nil || r.Properties.Has(HasReplyTo) || (r.hasRawTable && r.deaths == nil) {
 		return false
 	}
 	key, ok := kernel.ReplyKeyOfTopic(alias(r.responseTopic))

@@ -137,6 +137,9 @@ func (t *localTarget) toExchange(m *Message, token uint64, keepKey bool) error {
 func (t *localTarget) toMQTT(m *Message, token uint64) error {
 	r := &t.record
 	copyRecord(r, m.View)
+	if _, isAMQP := reserved(m.View, kernel.HeaderExchange); isAMQP {
+		KeepResponseTopic(r)
+	}
 	removeHeaders(r, kernel.HeaderExchange, kernel.HeaderOrigin)
 	if !slices.ContainsFunc(r.Headers, func(h kernel.Header) bool { return h.Key == kernel.HeaderQoS }) {
 		addHeader(r, kernel.HeaderQoS, headerOne)

@@ -241,6 +241,22 @@ func RestartTTL(v *kernel.View, value []byte) []byte {
 	return strconv.AppendInt(nil, kernel.Millis()+ttl, 10)
 }
 
+// KeepResponseTopic prepares an AMQP request to become an MQTT message. It stores the Response Topic that subscribers get
+// for its reply_to, because none is derived for an MQTT message.
+func KeepResponseTopic(r *kernel.Record) {
+	index := func(name string) int {
+		return slices.IndexFunc(r.Headers, func(h kernel.Header) bool { return h.Key == name })
+	}
+
+	replyTo := index(kernel.HeaderReplyTo)
+	if replyTo < 0 || index(kernel.HeaderReplyToTopic) >= 0 {
+		return
+	}
+	if topic, ok := kernel.ResponseTopic(string(r.Headers[replyTo].Value)); ok {
+		addHeader(r, kernel.HeaderReplyToTopic, []byte(topic))
+	}
+}
+
 // setText sets an application header of a record that the broker encodes.
 func setText(r *kernel.Record, name, value string) {
 	removeHeaders(r, name)

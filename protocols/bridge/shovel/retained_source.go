@@ -98,6 +98,9 @@ func viewOfRetained(topic string, r kernel.Record) (*kernel.View, error) {
 	}
 	ownKey := has(kernel.HeaderRoute) || (!has(kernel.HeaderQoS) && !has(kernel.HeaderExchange) && r.Key != nil)
 	r.Headers = slices.Clone(r.Headers)
+	if has(kernel.HeaderExchange) {
+		KeepResponseTopic(&r)
+	}
 	removeHeaders(&r, kernel.HeaderExchange)
 	setKey(&r, topic, ownKey)
 	for _, name := range []string{kernel.HeaderQoS, kernel.HeaderRetain} {

@@ -128,6 +128,8 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 
 	if r.ToExchange {
 		add(kernel.HeaderExchange, []byte(r.Exchange))
+	} else if _, isAMQP := v.Header(kernel.HeaderExchange); own && isAMQP {
+		shovel.KeepResponseTopic(m)
 	}
 	if !r.ToExchange || r.QoS != 1 {
 		add(kernel.HeaderQoS, qosValues[r.QoS])
