@@ -256,6 +256,10 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 				a.copies)
 		}
 
+		if found := checkProperties(a, got); found != nil {
+			return found
+		}
+
 		if l.isFinal(d, got) {
 			settled++
 		}
@@ -333,7 +337,7 @@ func (l *ledger) mayBeFetchedAgain(d *destination, got delivery) bool {
 		return false
 	}
 
-	firstFetch := max(l.attachments[got.attachment].life.from, l.byID[idOf(got.body)].during.from)
+	firstFetch := max(l.attachments[got.attachment].life.from, l.byID[got.id].during.from)
 	return period{firstFetch, got.held.to}.hasAny(l.restarts)
 }
 
@@ -418,12 +422,12 @@ func TestALimitExplainsOnlyTheOldestLosses(t *testing.T) {
 	}
 	counted := map[string]int{"max_length": 3}
 
-	j.take("jobs", "m3", accept)
+	j.take("jobs", content{body: "m3"}, accept)
 	if found := newLedger(in, j.snapshot(), false).checkLosses(counted); found == nil {
 		t.Error("a queue with a limit of 2 has kept 1 of 3 messages: got no violation, want one")
 	}
 
-	j.take("jobs", "m2", accept)
+	j.take("jobs", content{body: "m2"}, accept)
 	if found := newLedger(in, j.snapshot(), false).checkLosses(counted); found != nil {
 		t.Errorf("a queue with a limit of 2 has kept 2 of 3 messages: got %v, want no violation", found)
 	}

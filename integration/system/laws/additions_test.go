@@ -59,22 +59,7 @@ var additions = []feature{
 			g.admin("backup --file "+g.name("backup")+".tar", nil)
 		},
 	},
-	{
-		name:   "Kafka reader",
-		weight: 4,
-		only:   reader,
-		draw: func(g *generator) {
-			name := g.some("jobs", "store", "history")
-			command := shell("trivium", "sub", "-p", "kafka", name, "--group", "replay", "--from-beginning", "--timeout", "5s")
-			g.add(step{
-				command: command,
-				needs:   []string{name},
-				act: func(r *run, s *step) outcome {
-					return r.replay(s.node, name)
-				},
-			})
-		},
-	},
+	{name: "Kafka reader", weight: 4, only: reader, draw: func(g *generator) { g.replay(g.some("jobs", "store", "history")) }},
 	{name: "reading group", weight: 6, only: reader, draw: drawSecondGroup},
 	{
 		name:   "unused rule",

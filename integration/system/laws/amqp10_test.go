@@ -53,11 +53,12 @@ func (p *amqp10Publisher) send(ctx context.Context, messages []*message) error {
 
 	var receipts []goamqp.SendReceipt
 	for _, m := range messages {
-		content := goamqp.NewMessage([]byte(m.body()))
-		content.Header = &goamqp.MessageHeader{Durable: true, TTL: time.Duration(m.ttl) * time.Millisecond}
-		content.ApplicationProperties = m.headers()
+		out := goamqp.NewMessage([]byte(m.body()))
+		out.Header = &goamqp.MessageHeader{Durable: true, TTL: time.Duration(m.ttl) * time.Millisecond}
+		out.Properties = m.properties().toAMQP10()
+		out.ApplicationProperties = m.headers()
 
-		receipt, err := sender.SendWithReceipt(ctx, content, nil)
+		receipt, err := sender.SendWithReceipt(ctx, out, nil)
 		if err != nil {
 			return err
 		}
@@ -121,7 +122,7 @@ func subscribeAMQP10(ctx context.Context, s *subscription, l login, c consumptio
 		defer close(s.parcels)
 		ctx := s.sockets.ctx
 		for got, err := receiver.Receive(ctx, nil); err == nil; got, err = receiver.Receive(ctx, nil) {
-			s.deliver(parcel{string(got.GetData()), func(d disposition, _ bool) (certainty, error) {
+			s.deliver(parcel{contentOfAMQP10(got), func(d disposition, _ bool) (certainty, error) {
 				switch d {
 				case accept:
 					return sentOnly, receiver.AcceptMessage(ctx, got)

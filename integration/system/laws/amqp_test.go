@@ -60,18 +60,16 @@ func (p *amqpPublisher) publish(ctx context.Context, messages []*message) error 
 	var confirms []*amqp.DeferredConfirmation
 	var err error
 	for _, m := range messages {
-		content := amqp.Publishing{
-			Body:         []byte(m.body()),
-			DeliveryMode: amqp.Persistent,
-			Headers:      m.headers(),
-			Priority:     m.priority,
-		}
-
+		out := m.properties().toAMQP()
+		out.Body = []byte(m.body())
+		out.DeliveryMode = amqp.Persistent
+		out.Headers = m.headers()
+		out.Priority = m.priority
 		if m.ttl > 0 {
-			content.Expiration = strconv.Itoa(m.ttl)
+			out.Expiration = strconv.Itoa(m.ttl)
 		}
 
-		confirm, publishErr := p.PublishWithDeferredConfirm(m.to.exchange, m.to.routingKey(), true, false, content)
+		confirm, publishErr := p.PublishWithDeferredConfirm(m.to.exchange, m.to.routingKey(), true, false, out)
 		err = errors.Join(err, publishErr)
 		confirms = append(confirms, confirm)
 	}
@@ -142,7 +140,7 @@ func (r *run) getAMQP(at harness.Addresses, queue string, d disposition) (found 
 
 	got, found, err := ch.Get(queue, false)
 	if found {
-		index := r.journal.take(queue, string(got.Body), d)
+		index := r.journal.take(queue, contentOfAMQP(got), d)
 		err = errors.Join(settleAMQP(got, d, false), ch.TxCommit())
 		if err != nil {
 			r.journal.settle(index, d, unsure)
@@ -209,7 +207,7 @@ func subscribeAMQP(s *subscription, l login, c consumption) error {
 	go func() {
 		defer close(s.parcels)
 		for got := range deliveries {
-			s.deliver(parcel{string(got.Body), func(d disposition, cumulative bool) (certainty, error) {
+			s.deliver(parcel{contentOfAMQP(got), func(d disposition, cumulative bool) (certainty, error) {
 				switch {
 				case d == hold && c.isTransactional:
 					return sentOnly, errors.Join(got.Ack(false), ch.TxRollback())

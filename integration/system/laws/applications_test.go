@@ -264,6 +264,20 @@ func (g *generator) settleHeldAs(c consumption, d disposition, count int) {
 	})
 }
 
+// acceptOne adds a step in which a consumer acknowledges one of the messages that it holds, but not the oldest.
+func (g *generator) acceptOne(c consumption) {
+	index := 1 + g.IntN(2)
+	g.add(step{
+		command: fmt.Sprintf("# %s: accept only number %d of the messages that it holds", c.name, index+1),
+		needs:   []string{c.name},
+		act: func(r *run, _ *step) outcome {
+			consumer := r.consumers[c.name]
+			consumer.order(func() { consumer.acceptOne(index) })
+			return outcome{answer: accepted}
+		},
+	})
+}
+
 func drawSettlement(g *generator) {
 	if c, ok := g.consumptions[g.some("consumer")]; ok {
 		g.settleHeld(c)
@@ -387,6 +401,15 @@ func readerOf(d *destination) consumption {
 		c.protocol = amqp091
 	}
 	return c
+}
+
+// replay adds a step in which a Kafka consumer group reads a queue or topic. It has no effect on the installation.
+func (g *generator) replay(name string) {
+	g.add(step{
+		command: shell("trivium", "sub", "-p", "kafka", name, "--group", "replay", "--from-beginning", "--timeout", "5s"),
+		needs:   []string{name},
+		act:     func(r *run, s *step) outcome { return r.replay(s.node, name) },
+	})
 }
 
 // drawGet takes one message from a queue, if that has one.

@@ -9,6 +9,7 @@ var batches = []feature{
 	{name: "batch of dead letters", weight: 2, draw: drawDeadLetterBatch},
 	{name: "batch of settlements", weight: 2, isEssential: true, draw: drawSettlementBatch},
 	{name: "cumulative settlement", weight: 2, draw: drawCumulativeSettlement},
+	{name: "partial acknowledgement", weight: 3, isEssential: true, draw: drawPartialAcknowledgement},
 	{name: "batch of delayed messages", weight: 1, draw: drawDelayedBatch},
 	{name: "batch of a blocked shovel", weight: 3, draw: drawBlockedShovel},
 	{name: "batch of a log reader", weight: 1, draw: drawReaderBatch},
@@ -103,6 +104,26 @@ func drawCumulativeSettlement(g *generator) {
 	c.isTransactional = g.oneIn(4)
 	g.holdBatch(c)
 	g.settleHeldAs(c, pick(g, accept, reject, requeue, requeue, requeue), pick(g, 2, 3, 100))
+}
+
+// drawPartialAcknowledgement lets a consumer of a new queue acknowledge a part of a batch, and leave with the rest. A later
+// acknowledgement would hide that the broker has settled too much.
+func drawPartialAcknowledgement(g *generator) {
+	store := g.name("store")
+	g.declare(store, "", nil, nil)
+
+	c := g.queueConsumption(store, admin)
+	if g.oneIn(2) {
+		c = g.consumption(store, admin, amqp091)
+		c.isCumulative = true
+	}
+	g.holdBatch(c)
+
+	if !c.isCumulative || g.oneIn(2) {
+		g.acceptOne(c)
+	}
+	g.settleHeldAs(c, accept, 1+g.IntN(2))
+	g.leave(c.name, pick(g, closeConnection, closeChannel))
 }
 
 // drawDelayedBatch publishes several messages that become due together.

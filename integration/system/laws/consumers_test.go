@@ -84,7 +84,7 @@ type subscription struct {
 
 // A parcel is a message that waits for its disposition.
 type parcel struct {
-	body string
+	content
 
 	// settle sends a disposition. With cumulative, that includes the earlier parcels.
 	settle func(d disposition, cumulative bool) (certainty, error)
@@ -252,7 +252,7 @@ func (c *consumer) handle(p parcel) {
 		d = accept
 	}
 
-	arrived := heldParcel{p, c.journal.receive(c.from, p.body, c.attachment)}
+	arrived := heldParcel{p, c.journal.receive(c.from, p.content, c.attachment)}
 	if d != hold {
 		c.settle([]heldParcel{arrived}, d, false)
 		return
@@ -295,6 +295,18 @@ func (c *consumer) settleHeld(count int, d disposition) {
 	c.held = c.held[len(oldest):]
 	c.holding.Store(int32(len(c.held)))
 	c.settle(oldest, d, c.isCumulative)
+}
+
+// acceptOne acknowledges a single message that the consumer holds, and keeps the older and the newer ones.
+func (c *consumer) acceptOne(index int) {
+	if index >= len(c.held) {
+		return
+	}
+
+	chosen := c.held[index]
+	c.held = slices.Delete(c.held, index, index+1)
+	c.holding.Store(int32(len(c.held)))
+	c.settle([]heldParcel{chosen}, accept, false)
 }
 
 func (c *consumer) becomeWilling() {

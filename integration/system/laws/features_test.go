@@ -30,6 +30,7 @@ var features = []feature{
 	{name: "shared subscription", weight: 2, isBusy: true, isChange: true, draw: drawPool},
 	{name: "temporary subscriber", weight: 2, isBusy: true, isChange: true, draw: drawTemporary},
 	{name: "log reader", weight: 3, isBusy: true, draw: drawReader},
+	{name: "replay", weight: 1, isBusy: true, draw: func(g *generator) { g.replay(g.some("jobs")) }},
 
 	// Users, roles and rules.
 	{name: "backend", draw: drawBackend},
@@ -64,13 +65,16 @@ var features = []feature{
 		isChange: true,
 		draw: func(g *generator) {
 			name := g.some("history")
-			g.admin("topic alter "+name+" --partitions "+pick(g, "4", "5"), nil, name)
+			g.admin("topic alter "+name+" --partitions "+pick(g, "4", "5"), func(in *installation) {
+				in.destination(name).hasOnePartition = false
+			}, name)
 		},
 	},
-	{name: "policy", weight: 2, isChange: true, isDefinition: true, draw: drawPolicy},
+	{name: "policy", weight: 2, isChange: true, isDefinition: true, hasTraffic: true, draw: drawPolicy},
 	{name: "pause", weight: 1, isBusy: true, isChange: true, draw: drawPause},
 	{name: "purge", weight: 1, isChange: true, draw: drawPurge},
 	{name: "deletion", weight: 1, isChange: true, draw: drawDeletion},
+	{name: "deletion after a replay", weight: 1, isBusy: true, draw: drawReplayedDeletion},
 	{
 		name:   "deletion of settled records",
 		weight: 1,
@@ -91,25 +95,25 @@ var features = []feature{
 
 	// Routing.
 	{name: "exchange", draw: func(g *generator) { g.exchange(events, "topic", "") }},
-	{name: "binding", weight: 6, isEssential: true, isChange: true, isDefinition: true, draw: drawBinding},
-	{name: "unbinding", weight: 2, isChange: true, draw: drawUnbinding},
-	{name: "exchange binding", weight: 2, isChange: true, isDefinition: true, draw: drawExchangeBinding},
-	{name: "alternate exchange", weight: 2, isChange: true, isDefinition: true, draw: drawAlternateExchange},
+	{name: "binding", weight: 6, isEssential: true, isChange: true, isDefinition: true, hasTraffic: true, draw: drawBinding},
+	{name: "unbinding", weight: 2, isChange: true, hasTraffic: true, draw: drawUnbinding},
+	{name: "exchange binding", weight: 2, isChange: true, isDefinition: true, hasTraffic: true, draw: drawExchangeBinding},
+	{name: "alternate exchange", weight: 2, isChange: true, isDefinition: true, hasTraffic: true, draw: drawAlternateExchange},
 	{name: "delayed exchange", weight: 2, isBusy: true, isChange: true, isDefinition: true, draw: drawDelayedExchange},
-	{name: "exchange log", weight: 1, isChange: true, isDefinition: true, draw: drawExchangeLog},
+	{name: "exchange log", weight: 1, isChange: true, isDefinition: true, hasTraffic: true, draw: drawExchangeLog},
 
 	// Transfers.
-	{name: "route", weight: 2, isChange: true, isDefinition: true, draw: drawRoute},
-	{name: "shovel", weight: 2, isChange: true, isDefinition: true, draw: drawShovel},
-	{name: "webhook", weight: 3, isChange: true, draw: drawWebhook}, // an export lacks the path of its URL
-	{name: "shovel stop and start", weight: 1, isChange: true, draw: drawShovelStop},
+	{name: "route", weight: 2, isChange: true, isDefinition: true, hasTraffic: true, draw: drawRoute},
+	{name: "shovel", weight: 2, isChange: true, isDefinition: true, hasTraffic: true, draw: drawShovel},
+	{name: "webhook", weight: 3, isChange: true, hasTraffic: true, draw: drawWebhook}, // an export lacks the path of its URL
+	{name: "shovel stop and start", weight: 1, isChange: true, hasTraffic: true, draw: drawShovelStop},
 	{name: "move", weight: 1, isBusy: true, draw: drawMove},
 	{name: "bridge", weight: 2, isBusy: true, isChange: true, draw: drawBridge},
 	{name: "link fault", weight: 3, isBusy: true, isEssential: true, draw: drawLinkFault},
 
 	// Operations.
 	{name: "restart", weight: 2, isChange: true, draw: drawRestart},
-	{name: "import", weight: 1, isChange: true, draw: drawImport},
+	{name: "import", weight: 1, isChange: true, hasTraffic: true, draw: drawImport},
 	{name: "rest", weight: 4, isBusy: true, isEssential: true, draw: (*generator).rest},
 	{
 		name:   "status",

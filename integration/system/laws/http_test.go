@@ -70,7 +70,8 @@ func (p httpPublisher) publish(_ context.Context, messages []*message) error {
 	for _, m := range messages {
 		var response string
 		if m.manner == overHTTP {
-			response, m.outcome = call(p.api.With("Idempotency-Key", m.id), http.MethodPost, m.protocolPath(), m.body())
+			api := p.api.With("Idempotency-Key", m.id).With("Content-Type", m.properties()[contentType])
+			response, m.outcome = call(api, http.MethodPost, m.protocolPath(), m.body())
 		} else {
 			response, m.outcome = call(p.api, http.MethodPost, m.exchangePath(), m.exchangeBody())
 		}
@@ -90,11 +91,15 @@ func (m *message) exchangePath() string {
 }
 
 func (m *message) exchangeBody() string {
+	fields := m.properties().toHTTP()
+	fields["delivery_mode"] = 2
+	fields["headers"] = m.headers()
+
 	body, _ := json.Marshal(map[string]any{ // numbers and strings cannot fail
 		"routing_key":      m.to.routingKey(),
 		"payload":          m.body(),
 		"payload_encoding": "string",
-		"properties":       map[string]any{"delivery_mode": 2, "headers": m.headers()},
+		"properties":       fields,
 	})
 	return string(body)
 }
@@ -129,10 +134,13 @@ func (r *run) getHTTP(at harness.Addresses, queue string, d disposition) (found 
 		return false, result.err
 	}
 
-	var list []struct{ Payload string }
+	var list []struct {
+		Payload    string
+		Properties map[string]any
+	}
 	if err := json.Unmarshal([]byte(response), &list); err != nil || len(list) == 0 {
 		return false, err
 	}
-	r.journal.take(queue, list[0].Payload, d)
+	r.journal.take(queue, contentOfHTTP(list[0].Payload, list[0].Properties), d)
 	return true, nil
 }

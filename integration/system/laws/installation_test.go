@@ -51,6 +51,9 @@ type destination struct {
 	moves     []move
 	filter    string // a shovel passes on only the messages with this text
 
+	hasOnePartition bool // it is a topic that has never had more
+	ordersByKey     bool // messages with different keys may pass each other
+
 	temporary bool // it ends with the connection of its consumer
 	paused    bool
 	purges    []int // the steps that purged it
@@ -151,9 +154,4 @@ func (in *installation) destinationAt(name string, step int) *destination {
 		}
 	}
 	return nil
-}
-
-// hasReaders reports whether another destination has ever read the log of d.
-func (in *installation) hasReaders(d *destination) bool {
-	return slices.ContainsFunc(in.destinations, func(other *destination) bool { return other.log == d })
 }

@@ -11,11 +11,12 @@ import (
 // A message is one publish. Its ID is unique in the run, and begins its body.
 type message struct {
 	publication
-	id        string
-	during    period // in which the broker has routed it, if at all
-	connected int    // the step at which its connection was opened
-	sent      time.Time
-	order     period // from the publish to its answer, in the ticks of the journal, which are finer than steps
+	id         string
+	during     period      // in which the broker has routed it, if at all
+	connected  int         // the step at which its connection was opened
+	connection *connection // nil for a will
+	sent       time.Time
+	order      period // from the publish to its answer, in the ticks of the journal, which are finer than steps
 	outcome
 }
 
@@ -49,8 +50,9 @@ const (
 
 // A delivery is a message that a client has received from a destination.
 type delivery struct {
+	content
+	id         string
 	from       string
-	body       string
 	received   time.Time
 	held       period // from its arrival to its disposition
 	attachment int    // index in the attachments, or -1 for a single read
@@ -117,19 +119,20 @@ func (j *journal) record(messages ...*message) {
 }
 
 // take records a message that a client has read and settled at once, and returns the index of the delivery.
-func (j *journal) take(from, body string, d disposition) int {
-	index := j.receive(from, body, -1)
+func (j *journal) take(from string, got content, d disposition) int {
+	index := j.receive(from, got, -1)
 	j.settle(index, d, confirmed)
 	return index
 }
 
 // receive records a message that a consumer holds, and returns the index of the delivery.
-func (j *journal) receive(from, body string, attachment int) int {
+func (j *journal) receive(from string, got content, attachment int) int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.deliveries = append(j.deliveries, delivery{
 		from:        from,
-		body:        body,
+		content:     got,
+		id:          idOf(got.body),
 		received:    time.Now(),
 		held:        since(j.now()),
 		attachment:  attachment,

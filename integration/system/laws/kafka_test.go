@@ -92,7 +92,7 @@ func (p kafkaPublisher) produce(ctx context.Context, messages []*message) (first
 	for _, m := range messages {
 		answer := make(chan error, 1)
 		answers = append(answers, answer)
-		record := &kgo.Record{Topic: m.to.key, Key: []byte(m.id), Value: []byte(m.body())}
+		record := &kgo.Record{Topic: m.to.key, Key: []byte(m.id), Value: []byte(m.body()), Headers: m.properties().toKafka()}
 		p.Produce(ctx, record, func(_ *kgo.Record, err error) { answer <- err })
 	}
 
@@ -236,7 +236,7 @@ func poll(
 
 			settled := make(chan struct{}, len(records))
 			for _, record := range records {
-				s.deliver(parcel{string(record.Value), func(d disposition, _ bool) (certainty, error) {
+				s.deliver(parcel{contentOfKafka(record), func(d disposition, _ bool) (certainty, error) {
 					if d == hold {
 						return sentOnly, nil
 					}
@@ -268,8 +268,8 @@ func (r *run) readTopics() error {
 		if r.positions[d.name] == nil {
 			r.positions[d.name] = map[int32]int64{}
 		}
-		err := r.fetch(r.addressOf(d.name, 0), d.name, "", r.positions[d.name], func(body string) {
-			r.journal.take(d.name, body, accept)
+		err := r.fetch(r.addressOf(d.name, 0), d.name, "", r.positions[d.name], func(got content) {
+			r.journal.take(d.name, got, accept)
 		})
 		if err != nil {
 			return fmt.Errorf("topic %s: %w", d.name, err)
@@ -280,11 +280,11 @@ func (r *run) readTopics() error {
 
 // replay reads a queue or topic to its end, and commits the offsets of a consumer group.
 func (r *run) replay(node int, topic string) outcome {
-	return failure(unknown, r.fetch(r.node(node).Addresses, topic, "replay", map[int32]int64{}, func(string) {}))
+	return failure(unknown, r.fetch(r.node(node).Addresses, topic, "replay", map[int32]int64{}, func(content) {}))
 }
 
 // fetch reads a topic from the offsets in next to its end, and advances them.
-func (r *run) fetch(at harness.Addresses, topic, group string, next map[int32]int64, each func(body string)) error {
+func (r *run) fetch(at harness.Addresses, topic, group string, next map[int32]int64, each func(content)) error {
 	ctx, cancel := context.WithTimeout(r.ctx, harness.Timeout)
 	defer cancel()
 	l := login{at: at, user: admin, protocol: kafka}
@@ -316,7 +316,7 @@ func (r *run) fetch(at harness.Addresses, topic, group string, next map[int32]in
 		poll, cancel := context.WithTimeout(ctx, fetchWait)
 		client.PollFetches(poll).EachRecord(func(record *kgo.Record) {
 			if record.Offset >= next[record.Partition] && !record.Attrs.IsControl() {
-				each(string(record.Value))
+				each(contentOfKafka(record))
 			}
 			next[record.Partition] = max(next[record.Partition], record.Offset+1)
 		})

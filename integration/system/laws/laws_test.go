@@ -2,7 +2,7 @@
 //
 //  1. Accounting. An acknowledged message reaches each of its destinations and no other, unchanged, and is not delivered
 //     again once it is settled. A destination may lack it only if its own limits, or what a client did to that message,
-//     explain the loss, and if the discard is counted.
+//     explain the loss, and if the discard is counted. It keeps its properties, and its publisher's order.
 //  2. Progress. Once the faults have ended, whatever has a willing consumer or target arrives, with no operator. A publish
 //     is refused only for a reason, and what belongs to a connection ends with it.
 //  3. Access. No binding, dead letter, log, route or shovel moves a message that was published after a denial
@@ -230,7 +230,7 @@ func TestDefaultSeedsHaveEveryFeature(t *testing.T) {
 		}
 	}
 
-	for _, f := range slices.Concat(features, batches) {
+	for _, f := range slices.Concat(features, batches, reconfigurations) {
 		if !drawn[f.name] {
 			t.Errorf("none of the first %d seeds has the feature %q", defaultSeeds, f.name)
 		}

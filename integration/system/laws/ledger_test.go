@@ -30,13 +30,18 @@ const many = 1 << 20
 // An arrival says that a message may have reached a destination.
 type arrival struct {
 	*message
-	via      []address
-	arrives  period
-	stay     period // from its earliest arrival until it has certainly left
-	copies   int
-	isDirect bool // it came only from its publisher, so it has the message's order
-	expires  bool
-	exits    []exit
+	via       []address
+	arrives   period
+	stay      period // from its earliest arrival until it has certainly left
+	copies    int
+	isDirect  bool // it came only from its publisher, so it has the message's order
+	expires   bool
+	exits     []exit
+	mayBeBare bool // it may have lost all its properties
+
+	// These describe its way if it has only one.
+	source    *destination // that has passed it on, or nil
+	isInOrder bool         // as in the exit by which it came
 }
 
 // An exit is a way for a message to leave a destination, or its publisher.
@@ -46,6 +51,9 @@ type exit struct {
 	during  period
 	repeats bool // it may be published more than once
 	expires bool // it keeps a short TTL
+
+	isInOrder       bool // messages arrive in the order in which they take this exit
+	dropsProperties bool // it leads over MQTT 3.1.1
 
 	// The reasons for a discard if to leads nowhere, or to a full queue. Without one, the message waits instead.
 	unroutable, refused string
@@ -72,7 +80,7 @@ func newLedger(in *installation, h history, isCluster bool) *ledger {
 
 	for _, got := range h.deliveries {
 		if d := in.destinationAt(got.from, got.held.from); d != nil {
-			l.deliveries[d][idOf(got.body)] = append(l.deliveries[d][idOf(got.body)], got)
+			l.deliveries[d][got.id] = append(l.deliveries[d][got.id], got)
 		}
 	}
 
@@ -87,7 +95,7 @@ func newLedger(in *installation, h history, isCluster bool) *ledger {
 		}
 		for _, a := range l.arrivals[d] {
 			a.exits = l.exits(d, a)
-			l.forward(a)
+			l.forward(d, a)
 		}
 	}
 	return l
@@ -140,7 +148,7 @@ func (l *ledger) isDisturbed(during period) bool { return l.isCluster || during.
 
 // publish returns the exit by which a message leaves its publisher.
 func (l *ledger) publish(m *message) exit {
-	e := exit{to: &m.to, during: m.during, expires: m.ttl == shortTTL, unroutable: excused}
+	e := exit{to: &m.to, during: m.during, expires: m.ttl == shortTTL, unroutable: excused, isInOrder: true}
 	switch {
 	case m.manner == asWill:
 		e.refused = "will_failed"
@@ -176,7 +184,7 @@ func (l *ledger) enter(m *message) {
 }
 
 // forward adds the arrivals that the exits of a message may have caused.
-func (l *ledger) forward(a *arrival) {
+func (l *ledger) forward(d *destination, a *arrival) {
 	if l.isWithdrawn(a.message) {
 		return
 	}
@@ -186,7 +194,10 @@ func (l *ledger) forward(a *arrival) {
 			continue
 		}
 		for _, next := range l.possible(*e.to, e.during) {
-			l.arrive(next, a.message, e, a.copies).isDirect = false
+			copied := l.arrive(next, a.message, e, a.copies)
+			copied.isDirect = false
+			copied.source = d
+			copied.mayBeBare = copied.mayBeBare || a.mayBeBare || e.dropsProperties
 		}
 	}
 }
@@ -220,6 +231,7 @@ func (l *ledger) arrive(d *destination, m *message, e exit, copies int) *arrival
 	a.arrives = period{min(a.arrives.from, e.during.from), max(a.arrives.to, e.during.to)}
 	a.copies = min(a.copies+copies, many)
 	a.expires = a.expires || e.expires
+	a.isInOrder = e.isInOrder
 	return a
 }
 
@@ -424,12 +436,13 @@ func (l *ledger) transfers(d *destination, a *arrival) (all []exit) {
 	}
 
 	during := period{max(a.stay.from, t.created), a.stay.to}
-	e := exit{reason: "forwarded", to: &t.to, during: during, expires: a.expires}
+	e := exit{reason: "forwarded", to: &t.to, during: during, expires: a.expires, dropsProperties: t.usesMQTT3}
 
 	// A transfer that waits for room sends again what followed the refused message.
 	mayWait := slices.ContainsFunc(l.possible(t.to, during), func(next *destination) bool {
 		return slices.ContainsFunc(next.during(during), settings.refuses)
 	})
+	e.isInOrder = !mayWait
 	e.repeats = mayWait || l.isDisturbed(during) || during.hasAny(l.interruptions)
 
 	isCopy := !strings.HasPrefix(d.name, "jobs")

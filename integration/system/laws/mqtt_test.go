@@ -134,12 +134,13 @@ func (p *mqttPublisher) publish(ctx context.Context, messages []*message) error 
 
 func (c *mqttClient) frame(m *message, id uint16) wire.Frame {
 	frame := wire.Frame{
-		Version: c.Version,
-		QoS:     m.qos,
-		Retain:  m.retain,
-		ID:      id,
-		Topic:   []byte(m.to.key),
-		Payload: []byte(m.body()),
+		Version:    c.Version,
+		QoS:        m.qos,
+		Retain:     m.retain,
+		ID:         id,
+		Topic:      []byte(m.to.key),
+		Payload:    []byte(m.body()),
+		Properties: m.properties().toMQTT(),
 	}
 
 	if m.ttl > 0 {
@@ -360,6 +361,6 @@ func (s *mqttSubscriber) receive(m wire.Message) error {
 		_, err := settle(accept, false)
 		return err
 	}
-	s.subscription.deliver(parcel{string(m.Payload), settle})
+	s.subscription.deliver(parcel{contentOfMQTT(s.Version, m), settle})
 	return nil
 }

@@ -11,7 +11,16 @@ import (
 func TestDefaultSeedsCatchMutants(t *testing.T) {
 	slow.Skip(t)
 	mutants.SkipIfUnwanted(t)
-	names := []string{"leaving-loses-messages", "overflow-empties-queue", "stale-route"}
+	names := []string{
+		"ack-settles-later-deliveries",
+		"batch-delivered-in-reverse",
+		"dead-letter-loses-properties",
+		"leaving-loses-messages",
+		"overflow-empties-queue",
+		"replayed-queue-keeps-bindings",
+		"shovel-edit-interrupts-feed",
+		"stale-route",
+	}
 	binary := mutants.Broker(t, names...)
 
 	for _, name := range names {

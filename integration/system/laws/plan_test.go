@@ -19,6 +19,9 @@ type step struct {
 	command string   // does the same in a shell, or says in a comment what happens
 	needs   []string // users, exchanges, destinations and clients
 
+	isCommand bool    // it runs the command trivium
+	traffic   traffic // of a command
+
 	act    func(*run, *step) outcome
 	effect func(*installation) // records a successful step; may be nil
 }
@@ -54,6 +57,9 @@ func (p plan) script() string {
 			fmt.Fprint(&b, "  # node ", s.node%p.nodes)
 		}
 		b.WriteString("\n")
+		for _, during := range s.traffic.publications {
+			fmt.Fprintf(&b, "      # meanwhile, repeatedly: %s\n", during.command("tN"))
+		}
 	}
 	return b.String()
 }
@@ -68,6 +74,7 @@ type feature struct {
 	isBusy       bool     // only a busy plan has it, because its results depend on timing
 	isEssential  bool     // no plan leaves it out
 	isChange     bool     // publishers repeat their messages after it
+	hasTraffic   bool     // one of them may also publish during it
 	isDefinition bool     // it creates only what an export of the definitions has
 }
 
@@ -150,6 +157,7 @@ func busyPlan(seed uint64) plan {
 	g.isSettingUp = false
 	g.drawFrom(urn, busyDraws)
 	g.drawFrom(g.urn(batches, func(feature) bool { return true }), batchDraws)
+	g.use(reconfigurations[(seed+seed/4)%uint64(len(reconfigurations))]) // in turn, also among the seeds with three nodes
 	g.use(ending)
 	return g.plan
 }
@@ -224,7 +232,7 @@ func (g *generator) admin(line string, effect func(*installation), needs ...stri
 // adminStep returns a step that runs the command trivium. The words of line are separated by single spaces.
 func adminStep(line string) step {
 	args := strings.Split(line, " ")
-	return step{command: shell("trivium", args...), act: func(r *run, s *step) outcome { return r.command(s, args) }}
+	return step{command: shell("trivium", args...), isCommand: true, act: func(r *run, s *step) outcome { return r.command(s, args) }}
 }
 
 // name returns a new name.

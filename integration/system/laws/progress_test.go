@@ -48,7 +48,7 @@ func (r *run) finish() *violation {
 		}
 
 		l := r.ledger()
-		if found := cmp.Or(l.checkDeliveries(), l.checkAnswers(),
+		if found := cmp.Or(l.checkDeliveries(), l.checkOrder(), l.checkAnswers(),
 			l.checkLosses(r.discards()), r.checkWebhookIDs()); found != nil {
 			return found
 		}

@@ -207,6 +207,10 @@ func (g *generator) change(f feature) {
 		repeats = append(repeats, latest)
 	}
 
+	if f.hasTraffic && g.plan.isBusy && g.often("traffic") {
+		g.addTraffic(steps, traffic{publications: repeats[:1], rounds: 6})
+	}
+
 	g.current = feature{name: "repetition"}
 	for _, p := range repeats {
 		g.publish(p)
@@ -283,9 +287,13 @@ func (p publication) command(id string) string {
 	return shell("trivium", strings.Split(line, " ")...) + "  # " + strings.Join(notes, ", ")
 }
 
-// headers returns the headers that the publication needs for its exchange and its manner.
+// headers returns the AMQP headers of a message: its own, and those that its exchange and its manner need.
 func (m *message) headers() map[string]any {
 	headers := map[string]any{}
+	if label := m.properties()[labelHeader]; label != "" {
+		headers[labelHeader] = label
+	}
+
 	switch m.to.exchange {
 	case front:
 		headers[keyHeader] = m.to.key
@@ -338,8 +346,8 @@ func (r *run) publishAt(at harness.Addresses, c *clients, p publication, id stri
 		m.during = during
 		m.order.to = answered
 
-		// One connection keeps its order. A Kafka producer may change it when it tries again.
-		if i+1 < len(messages) && p.protocol != kafka {
+		// One connection keeps its order. A Kafka producer that is not idempotent may change it when it tries again.
+		if i+1 < len(messages) && (p.protocol != kafka || p.manner != plainly) {
 			m.order.to = messages[i+1].order.from - 1
 		}
 		// Without an answer, the message may still be stored later. A delayed one is routed when it is due.
@@ -377,6 +385,9 @@ func (c *clients) send(at harness.Addresses, messages []*message, now int) (conn
 		return now
 	}
 
+	for _, m := range messages {
+		m.connection = conn
+	}
 	if err := conn.publish(ctx, messages); err != nil {
 		setOutcomes(messages, outcome{unknown, err})
 		c.drop(l)

@@ -216,9 +216,14 @@ func (g *generator) declare(name, log string, s settings, then func(*installatio
 		needs = append(needs, log)
 	}
 	g.admin(line, func(in *installation) {
+		if in.has([]string{name}) { // its deletion has failed, or was left out by shrinking
+			return
+		}
+
 		d := in.create(queueKind, name)
 		d.log = in.destination(log)
 		d.arguments = s
+		d.ordersByKey = s["order-by"] != nil
 		d.eras = nil
 		in.applyPolicies()
 		if then != nil {
@@ -255,7 +260,9 @@ func drawTopic(g *generator) {
 	if g.plan.isBusy && g.oneIn(4) {
 		flags = " --partitions 3 --placement spread"
 	}
-	g.admin("topic create "+name+flags, func(in *installation) { in.create(topicKind, name) })
+	g.admin("topic create "+name+flags, func(in *installation) {
+		in.create(topicKind, name).hasOnePartition = flags == " --partitions 1"
+	})
 }
 
 func drawPolicy(g *generator) {
@@ -281,14 +288,17 @@ func drawPolicy(g *generator) {
 	if len(s) == 0 {
 		s["message-ttl"] = longTTL
 	}
+	g.setPolicy(name, policy{expression, priority, s})
+}
 
-	definition, _ := json.Marshal(s) // numbers and strings cannot fail
-	line := fmt.Sprintf("policy set %s %s %s --apply-to queues --priority %d", name, expression, definition, priority)
+func (g *generator) setPolicy(name string, p policy) {
+	definition, _ := json.Marshal(p.settings) // numbers and strings cannot fail
+	line := fmt.Sprintf("policy set %s %s %s --apply-to queues --priority %d", name, p.expression, definition, p.priority)
 	g.admin(line, func(in *installation) {
 		in.remember(name)
-		in.policies[name] = policy{expression, priority, s}
+		in.policies[name] = p
 		in.applyPolicies()
-	}, s.needs()...)
+	}, p.settings.needs()...)
 }
 
 func drawPurge(g *generator) {
@@ -337,8 +347,35 @@ func drawDeletion(g *generator) {
 		maps.DeleteFunc(in.sessions, func(_ string, c consumption) bool { return c.from == name })
 	}, name)
 
-	// The topic of a queue stays while it has readers, which a calm plan may add in only one of its runs.
-	if g.plan.isBusy && strings.HasPrefix(name, "jobs") && !g.hasReaders(d) && g.oneIn(2) {
+	if strings.HasPrefix(name, "jobs") && g.oneIn(2) {
 		g.declareJobs(name)
 	}
+}
+
+// drawReplayedDeletion deletes a bound queue that a Kafka client has read from outside its share group, and declares it
+// again. The ledger expects what it would without that client: the binding and the backlog are gone.
+func drawReplayedDeletion(g *generator) {
+	name, exchange := g.name("jobs"), g.some(events, orders)
+	key := g.pattern(exchange)
+	p := g.publicationTo(address{exchange, pick(g, key.keys...)})
+	g.declare(name, "", nil, nil)
+	g.bind(admin, exchange, key, name)
+	g.publish(p)
+
+	if g.oneIn(4) {
+		group := "$share/" + g.name("audit") + "/" + name
+		g.declare(group, name, nil, nil)
+		if !g.destination(group).arguments.isSerial() { // see queueConsumption
+			g.attach(g.consumption(group, admin, kafka, accept))
+		}
+	} else {
+		g.replay(name)
+	}
+	g.publish(p)
+
+	g.admin("queue delete "+name, func(in *installation) { in.remove(name) }, name)
+	g.publish(p)
+	g.declare(name, "", nil, nil)
+	g.publish(p)
+	g.feed(name)
 }

@@ -96,9 +96,39 @@ func (l *link) matches(a address) bool {
 	return l.exchange == a.exchange && slices.Contains(l.pattern.keys, a.key)
 }
 
-// certain returns the destinations to which an address led throughout a period.
+// certain returns the destinations to which an address led in every configuration of a period, though perhaps by
+// different links.
 func (in *installation) certain(a address, during period) []*destination {
-	return in.reach(a, during, period.covers, period.overlaps)
+	steps := []int{min(during.to, forever-1)}
+	for _, l := range in.links {
+		if slices.Contains(l.pattern.keys, a.key) {
+			steps = append(steps, l.life.from, l.life.to)
+		}
+	}
+	steps = append(steps, in.deletions[a.object()]...)
+
+	all := in.reachedAfter(a, during.from-1)
+	for _, step := range steps {
+		if step != forever && during.hasAny([]int{step}) {
+			reached := in.reachedAfter(a, step)
+			all = slices.DeleteFunc(all, func(d *destination) bool { return !slices.Contains(reached, d) })
+		}
+	}
+	return all
+}
+
+// reachedAfter returns the destinations to which an address led between a step and the next.
+func (in *installation) reachedAfter(a address, step int) []*destination {
+	exists := func(life, _ period) bool { return life.from <= step && step < life.to }
+
+	// The other share groups of a deleted queue get only some publishes, until the queue is declared again.
+	return slices.DeleteFunc(in.reach(a, period{}, exists, exists), func(d *destination) bool {
+		if d.log == nil {
+			return false
+		}
+		log := in.destinationAt(d.log.name, step)
+		return log == nil || log.life.to <= step
+	})
 }
 
 // possible returns the destinations to which an address led at some time in a period.
@@ -129,9 +159,9 @@ func (in *installation) reach(a address, during period, counts, opposite func(li
 		}
 	}
 
-	isNamed := func(d *destination) bool { return d != nil && slices.Contains(names, d.name) && counts(d.life, during) }
 	for _, d := range in.destinations {
-		if isNamed(d) || (isNamed(d.log) && counts(d.life, during)) {
+		isNamed := slices.Contains(names, d.name) || slices.Contains(names, d.topic())
+		if isNamed && counts(d.life, during) {
 			all = append(all, d)
 		}
 	}

@@ -232,11 +232,18 @@ func (r *run) command(s *step, args []string) outcome {
 		}
 	}
 
+	url := "http://" + r.node(s.node).HTTP
+	if len(s.traffic.publications) > 0 {
+		proxy := r.proxyWithTraffic(s)
+		defer proxy.Close()
+		url = proxy.URL
+	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, 2*harness.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, harness.Binary(r.t), args...)
 	cmd.Dir = r.dir
-	cmd.Env = []string{"TRIVIUM_URL=http://" + r.node(s.node).HTTP, "HOME=" + r.dir}
+	cmd.Env = []string{"TRIVIUM_URL=" + url, "HOME=" + r.dir}
 
 	out, err := cmd.CombinedOutput()
 	switch {

@@ -57,7 +57,7 @@ func minimize(p plan, fails func(plan) bool) plan {
 	alone := p
 	alone.nodes = 1
 	try(alone)
-	for _, f := range slices.Backward(slices.Concat(features, additions, []feature{deniedObjects})) {
+	for _, f := range slices.Backward(slices.Concat(features, batches, reconfigurations, additions, []feature{deniedObjects})) {
 		try(p.without(func(s *step) bool { return s.feature == f.name }))
 	}
 

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -33,7 +34,11 @@ func (steps *tally) add(r *run) {
 	all := steps.kinds
 
 	for s, result := range r.outcomes {
-		kind := s.feature + ": " + verb.FindString(s.command)
+		// One full queue can refuse all the publishes of a rare feature, so publishes count together.
+		kind := verb.FindString(s.command)
+		if !strings.HasPrefix(kind, "trivium pub") {
+			kind = s.feature + ": " + kind
+		}
 		if all[kind] == nil {
 			all[kind] = &stepResults{failures: map[*step]error{}}
 		}

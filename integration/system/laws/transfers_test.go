@@ -12,6 +12,7 @@ type transfer struct {
 
 	deadLetters string // the queue for what the target does not take; empty for a route
 	isRemote    bool   // it uses the link to the second broker
+	usesMQTT3   bool
 	stopped     bool
 }
 
@@ -157,6 +158,7 @@ func (g *generator) shovel(name string, from source, target string, to address) 
 			to:          to,
 			deadLetters: deadLetters.name,
 			isRemote:    strings.Contains(line, remoteHost),
+			usesMQTT3:   strings.Contains(line, "version=3.1.1"),
 		}
 	}, from.needs, to.object())
 }

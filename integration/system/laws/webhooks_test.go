@@ -16,13 +16,18 @@ const endpointURL = "http://localhost:8000"
 func drawWebhook(g *generator) {
 	name := g.name("webhook")
 	endpoint := "endpoint-" + name
+	concurrency := pick(g, 1, 8)
 	g.add(step{
 		command: "# a web service answers at " + endpointURL + "/" + endpoint,
 		act:     (*run).startWebService,
-		effect:  func(in *installation) { in.create(endpointKind, endpoint).life.from = 0 },
+		effect: func(in *installation) {
+			d := in.create(endpointKind, endpoint)
+			d.life.from = 0
+			d.ordersByKey = concurrency > 1
+		},
 	})
 
-	target := fmt.Sprintf("dest-uri=%s/%s dest-concurrency=%d", endpointURL, endpoint, pick(g, 1, 8))
+	target := fmt.Sprintf("dest-uri=%s/%s dest-concurrency=%d", endpointURL, endpoint, concurrency)
 	g.shovel(name, g.source(name), target, address{key: endpoint})
 }
 
@@ -76,7 +81,8 @@ func (s *webService) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case strings.HasSuffix(id, "25") && !repeated:
 		panic(http.ErrAbortHandler)
 	default:
-		s.journal.take(endpoint, string(body), accept)
+		got := content{body: string(body), properties: properties{contentType: req.Header.Get("Content-Type")}, over: webhook}
+		s.journal.take(endpoint, got, accept)
 	}
 }
 

@@ -62,6 +62,7 @@ func (r *run) connectWithWill(p publication, id string, delay uint32) outcome {
 		req = hello(l, "holder-"+id)
 	}
 	req.Will = &wire.Will{Topic: p.to.key, Payload: []byte(id), QoS: p.qos, Delay: delay}
+	req.Will.RawProperties = (&message{publication: p, id: id}).properties().toMQTT()
 
 	w := will{sockets: newSockets(r.ctx)}
 	var err error
