@@ -52,7 +52,7 @@ func (c *conn) watchAlarms() {
 		switch {
 		case !c.gate.MustStayOpen():
 			c.onKernelClose(reason)
-		case c.supportsCancel: // another client would never learn that its consumers have ended
+		case c.supportsCancel: // without that capability, the client would never learn that its consumers have ended
 			client.consumers.CancelConsumers(reason)
 		}
 	})
@@ -61,7 +61,7 @@ func (c *conn) watchAlarms() {
 // raiseAfterOutage returns the connection exception e, unless that would discard publishes that wait for a majority. It
 // then returns nil, and e closes the connection after the outage.
 func (c *conn) raiseAfterOutage(e *exception) error {
-	if !c.gate.MustStayOpen() {
+	if !c.gate.DefersClose() {
 		return e
 	}
 	c.gate.AfterOutage(func() { c.force(e) })

@@ -100,6 +100,10 @@ func TestCloseWhileBlocked(t *testing.T) {
 func (n *fakeNode) alarm(on bool) {
 	s := &alarm.Snapshot{}
 	s.Disk.On = on
+	n.setAlarms(s)
+}
+
+func (n *fakeNode) setAlarms(s *alarm.Snapshot) {
 	n.alarms.Store(s)
 	n.mu.Lock()
 	watchers := n.watchers

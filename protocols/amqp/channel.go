@@ -252,7 +252,7 @@ func (ch *channel) execute(m wire.Method, payload []byte) error {
 
 	if ch.asyncErr.Load() != nil {
 		if err := ch.raiseAsyncError(); err != nil {
-			return err
+			return ch.c.raiseAfterOutage(asException(err)) // m gets no answer, which would imply that the publishes are stored
 		}
 		if ch.closing {
 			return ch.discard(wire.Frame{Type: wire.FrameMethod, Channel: ch.id, Payload: payload})

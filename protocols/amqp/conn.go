@@ -378,6 +378,7 @@ func (c *conn) control(fr wire.Frame) error {
 // closeGracefully answers connection.close from the client.
 func (c *conn) closeGracefully() error {
 	c.awaitStored()
+	c.gate.CloseIfDeferred()
 	c.release()
 	c.sendCloseOk()
 	return errClosed

@@ -377,7 +377,7 @@ func (ch *channel) raiseAsyncError() error {
 		e.id = wire.IDBasicPublish
 	}
 	if e.code.Hard() {
-		return ch.c.raiseAfterOutage(e)
+		return e
 	}
 	ch.fail(e)
 	return nil
@@ -389,7 +389,11 @@ func (c *conn) raiseAsyncErrors() error {
 		if ch.waiting != nil {
 			continue
 		}
-		if err := ch.raiseAsyncError(); err != nil {
+		err := ch.raiseAsyncError()
+		if err != nil {
+			err = c.raiseAfterOutage(asException(err))
+		}
+		if err != nil {
 			return err
 		}
 	}

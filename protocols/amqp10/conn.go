@@ -183,6 +183,7 @@ func (c *conn) onClose() error {
 			return errorf(condInternal, "the last messages may not be stored: %v", err)
 		}
 	}
+	c.gate.CloseIfDeferred()
 	return errClosed
 }
 

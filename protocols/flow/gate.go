@@ -57,33 +57,15 @@ type GateConfig struct {
 // reading while the held publishes fit within Limit. Beyond Limit, the reader waits. If an alarm is on that the
 // client's acks could clear, the connection is closed instead (ErrAcksBlocked).
 //
-// A client does not repeat publishes without confirms, so an outage must not close a connection that holds any.
-//
-// AlarmsChanged, Holding, MustStayOpen and AfterOutage are safe for concurrent use. The other methods belong to the
-// reader, whose interrupt handler must call Retry.
+// AlarmsChanged, Holding, MustStayOpen, DefersClose and AfterOutage are safe for concurrent use. The other methods belong
+// to the reader, whose interrupt handler must call Retry.
 type Gate struct {
 	GateConfig
 	held    []Publish
 	bytes   int
 	holding atomic.Bool // held is not empty
 	turn    *time.Timer
-
-	unconfirmed atomic.Int64           // held publishes without confirms
-	end         atomic.Pointer[func()] // see AfterOutage
-}
-
-// MustStayOpen reports whether the node has no majority while publishes without confirms are held.
-func (g *Gate) MustStayOpen() bool { return g.unconfirmed.Load() > 0 && g.Alarms().Leader.On }
-
-// AfterOutage calls end, which closes the connection. While MustStayOpen, it leaves that call to the first Retry
-// after the outage. It does not block.
-func (g *Gate) AfterOutage(end func()) {
-	if !g.MustStayOpen() {
-		end()
-		return
-	}
-	g.end.CompareAndSwap(nil, &end)
-	g.Input.Interrupt() // the outage may just have ended
+	outage  outageState
 }
 
 // Holding reports whether a publish is held. A new publish must then be held too.
@@ -94,7 +76,7 @@ func (g *Gate) Held() []Publish { return g.held }
 
 // AlarmsChanged resumes the held publishes if no alarm is left.
 func (g *Gate) AlarmsChanged() {
-	if g.holding.Load() && (!g.Alarms().Any() || g.end.Load() != nil) {
+	if g.holding.Load() && (!g.Alarms().Any() || g.DefersClose()) {
 		g.Input.Interrupt()
 	}
 }
@@ -126,8 +108,13 @@ func (g *Gate) hold(p Publish, keep int) error {
 	}
 
 	if !p.Confirmed() {
-		g.unconfirmed.Add(1)
+		g.outage.unconfirmed.Add(1)
+		g.markBacklog()
 	}
+	if g.closeIsDue() {
+		keep = 0
+	}
+
 	g.bytes += size
 	g.held = append(g.held, p)
 	g.holding.Store(true)
@@ -172,7 +159,6 @@ func (g *Gate) acksMayClearAlarm() bool {
 
 // Retry publishes the held messages until none is left, an alarm is on or a publish must wait for its turn.
 func (g *Gate) Retry() error {
-	inOutage := g.MustStayOpen() // read first, so that AfterOutage never closes the connection before an attempt
 	for len(g.held) > 0 && !g.Alarms().Any() {
 		p := g.held[0]
 		pause, err := p.Try()
@@ -180,12 +166,13 @@ func (g *Gate) Retry() error {
 			continue // check the alarms again
 		}
 		if pause > 0 {
+			g.closeAfterBacklog()
 			g.retryIn(pause)
 			return nil
 		}
 
 		if !p.Confirmed() {
-			g.unconfirmed.Add(-1)
+			g.outage.unconfirmed.Add(-1)
 		}
 		g.held[0] = nil
 		g.held = g.held[1:]
@@ -200,9 +187,7 @@ func (g *Gate) Retry() error {
 		g.held = nil
 		g.holding.Store(false)
 	}
-	if end := g.end.Load(); end != nil && (!inOutage || !g.Holding()) {
-		(*end)()
-	}
+	g.closeAfterBacklog()
 	return nil
 }
 
@@ -225,7 +210,7 @@ func (g *Gate) Discard() int {
 		g.Budget.Add(-g.bytes)
 	}
 	g.held, g.bytes = nil, 0
-	g.unconfirmed.Store(0)
+	g.outage.unconfirmed.Store(0)
 	g.holding.Store(false)
 	return n
 }

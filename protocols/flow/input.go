@@ -37,6 +37,7 @@ type Input struct {
 	renewedAt   time.Time
 	wake        chan struct{} // capacity 1
 	bufferBytes int           // see ChargeBuffer
+	received    int64         // bytes that Read has returned
 
 	deadline    sync.Mutex
 	interrupted atomic.Bool
@@ -89,6 +90,7 @@ func (in *Input) Read(b []byte) (int, error) {
 		in.reading.Store(true)
 		n, err := in.nc.Read(b)
 		in.reading.Store(false)
+		in.received += int64(n)
 		in.Reservation.Received(n)
 		in.Now = kernel.Millis()
 		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
