@@ -220,11 +220,12 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 
 // writeByKind calls the store's method for the kind of append.
 func (l *Leader) writeByKind(a *datagroup.Append, r *resolved, done kernel.Completion, token uint64) error {
+	opt := store.RecordOptions{Key: a.Key, Puts: a.Puts, More: a.More}
 	switch {
 	case l.ctx.Err() != nil:
 		return rpc.ErrNotLeader
 	case r == nil:
-		return l.store.AppendWithKV(nil, a.Record, a.Puts, a.Key, done, token)
+		return l.store.AppendRecord(nil, a.Record, opt, done, token)
 	case r.err != nil:
 		return r.err
 	case len(a.Names) > 0 && l.inboxes != nil:
@@ -235,22 +236,14 @@ func (l *Leader) writeByKind(a *datagroup.Append, r *resolved, done kernel.Compl
 	if len(a.Forward) > 0 {
 		set = l.forwardingSet(a, r)
 	}
-	switch {
-	case a.Batch != nil:
+	if a.Batch != nil {
 		b := store.EncodedBatch{Raw: a.Batch, ID: a.Key.ID, Transaction: store.Transaction(a.Transaction), More: a.More}
 		if b.ID == (kernel.DedupID{}) && len(a.Forward) == 0 {
 			b.First = r.parts[0]
 		}
 		return l.store.AppendEncoded(set, &b, done, token)
-	case len(a.Puts) > 0:
-		return l.store.AppendWithKV(set, a.Record, a.Puts, a.Key, done, token)
-	case a.Key != kernel.IdempotencyKey{}:
-		return l.store.AppendIdempotent(set, a.Record, a.Key, done, token)
-	case a.More:
-		return l.store.AppendMore(set, a.Record, done, token)
 	}
-
-	return l.store.Append(set, a.Record, done, token)
+	return l.store.AppendRecord(set, a.Record, opt, done, token)
 }
 
 // forwardingSet returns the target set of an append with Forward.

@@ -336,3 +336,14 @@ func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Complet
 func (rep *Replica) AppendTransactional(p PartitionID, batch []byte, t Transaction, done kernel.Completion, token uint64) error {
 	return rep.AppendEncoded(rep.Targets(p), &EncodedBatch{First: p, Raw: batch, Transaction: t}, done, token)
 }
+
+// AppendIdempotent is AppendRecord with only a key.
+func (rep *Replica) AppendIdempotent(
+	set *TargetSet,
+	r *kernel.Record,
+	key kernel.IdempotencyKey,
+	done kernel.Completion,
+	token uint64,
+) error {
+	return rep.AppendRecord(set, r, RecordOptions{Key: key}, done, token)
+}

@@ -10,22 +10,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 )
 
-// AppendIdempotent appends a record as Append does, and logs an idempotency key in the same entry. A duplicate is
-// dropped and completes without error; deduplication IDs are checked per target. If a full target rejects an atomic
-// publish, no target gets it and its packet ID stays unused. A publish of a fenced session completes with CodeFenced.
-func (rep *Replica) AppendIdempotent(
-	set *TargetSet,
-	r *kernel.Record,
-	key kernel.IdempotencyKey,
-	done kernel.Completion,
-	token uint64,
-) error {
-	if rep.volatile { // the original does not survive the process either
-		key = kernel.IdempotencyKey{ID: key.ID, Atomic: key.Session != "" || key.Atomic, Retried: key.Retried}
-	}
-	return rep.publish(&publication{set: set, r: r, key: key, done: done, token: token})
-}
-
 // SessionState is a session's QoS 2 state in one data group.
 type SessionState struct {
 	// PacketIDs holds the inbound packet IDs in use, each with a bit for every stored

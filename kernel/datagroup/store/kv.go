@@ -126,6 +126,11 @@ func (rep *Replica) AppendWithKV(
 	done kernel.Completion,
 	token uint64,
 ) error {
+	return rep.publishWithKV(publication{set: set, r: r, key: key, done: done, token: token}, puts)
+}
+
+// publishWithKV checks puts, and publishes p with them.
+func (rep *Replica) publishWithKV(p publication, puts []kernel.KV) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
@@ -135,11 +140,11 @@ func (rep *Replica) AppendWithKV(
 		return err
 	}
 
-	if set == nil && key.Session != "" { // a batch without targets carries the packet ID
-		set, r = rep.Targets(), &kernel.Record{}
+	if p.set == nil && p.key.Session != "" { // a batch without targets carries the packet ID
+		p.set, p.r = rep.Targets(), &kernel.Record{}
 	}
-	if set != nil {
-		size += record.EncodedSize(r)
+	if p.set != nil {
+		size += record.EncodedSize(p.r)
 	}
 	if size > 2*rep.limits.RecordBytes {
 		return errTooLarge
@@ -154,7 +159,9 @@ func (rep *Replica) AppendWithKV(
 		}
 		return kernel.NewError(kernel.CodeLimit, "%v", err)
 	}
-	return rep.publish(&publication{set: set, r: r, key: key, command: fsm.PutCommand(puts), done: done, token: token})
+
+	p.command = fsm.PutCommand(puts)
+	return rep.publish(&p)
 }
 
 // putSize checks the keys of KV writes and returns their bytes.

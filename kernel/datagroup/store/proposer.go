@@ -112,7 +112,7 @@ type EncodedBatch struct {
 	// Transaction may be zero. Otherwise the batch has one target, and completes with CodePrecondition if that has ended
 	// the transaction, or has another transaction of the same producer open.
 	Transaction Transaction
-	More        bool // see Replica.AppendMore
+	More        bool // see RecordOptions.More
 }
 
 // appendBatch adds a pre-encoded batch to the open entry; see Replica.AppendEncoded.
@@ -538,7 +538,7 @@ type publication struct {
 	command []byte                // encoded KV writes, or nil
 	done    kernel.Completion
 	token   uint64
-	more    bool // see Replica.AppendMore
+	more    bool // see RecordOptions.More
 }
 
 // publish implements all single-record appends.
@@ -607,14 +607,7 @@ func (p *proposer) append(pub *publication, most int) error {
 	}
 
 	e := p.entryFor(size)
-	if pub.more {
-		urgent := e.urgent
-		p.addRecord(e, pub)
-		e.urgent = urgent
-		p.unlockAndSchedule(e)
-		return nil
-	}
-
+	urgent := e.urgent || !pub.more
 	if pub.set != nil {
 		p.addRecord(e, pub)
 	}
@@ -630,11 +623,8 @@ func (p *proposer) append(pub *publication, most int) error {
 		p.added(e, len(pub.command))
 	}
 
-	due := p.due()
-	p.mu.Unlock()
-	if due {
-		p.SendDue()
-	}
+	e.urgent = urgent
+	p.unlockAndSchedule(e)
 	return nil
 }
 

@@ -276,13 +276,29 @@ func (rep *Replica) Append(set *TargetSet, r *kernel.Record, done kernel.Complet
 	return rep.publish(&publication{set: set, r: r, done: done, token: token})
 }
 
-// AppendMore is like Append, but the caller promises that another record follows at once. Like a settlement, the record
-// does not start a log entry by itself until settleDelay has passed.
-func (rep *Replica) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-	if rep.volatile {
-		return rep.Append(set, r, done, token)
+// RecordOptions are the options of AppendRecord. Each may be zero.
+type RecordOptions struct {
+	// Key is logged in the same entry. A duplicate is dropped and completes without error; deduplication IDs are checked
+	// per target. If a full target rejects an atomic publish, no target gets it and its packet ID stays unused. A publish
+	// of a fenced session completes with CodeFenced.
+	Key  kernel.IdempotencyKey
+	Puts []kernel.KV // see AppendWithKV
+	// More promises that another append follows soon. Like a settlement, this one then does not start a log entry by
+	// itself until settleDelay has passed.
+	More bool
+}
+
+// AppendRecord is Append with options. With a nil set, it stores only the options' key and writes.
+func (rep *Replica) AppendRecord(set *TargetSet, r *kernel.Record, opt RecordOptions, done kernel.Completion, token uint64) error {
+	p := publication{set: set, r: r, key: opt.Key, done: done, token: token, more: opt.More && !rep.volatile}
+	if set == nil || len(opt.Puts) > 0 {
+		return rep.publishWithKV(p, opt.Puts)
 	}
-	return rep.publish(&publication{set: set, r: r, done: done, token: token, more: true})
+
+	if rep.volatile { // the original does not survive the process either
+		p.key = kernel.IdempotencyKey{ID: p.key.ID, Atomic: p.key.Session != "" || p.key.Atomic, Retried: p.key.Retried}
+	}
+	return rep.publish(&p)
 }
 
 // ProposeNow ends the wait of the appends that have promised another, when that one was refused.

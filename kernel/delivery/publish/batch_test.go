@@ -1,6 +1,7 @@
 package publish_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,6 +59,37 @@ func TestBatchesShareOneCommit(t *testing.T) {
 			synctest.Wait()
 			if got, took := entries.Load()-before, time.Since(begin); got != 1 || took != 0 {
 				t.Errorf("got %d entries after %v, want 1 at once", got, took)
+			}
+		})
+	}
+}
+
+// The readings of a fleet wait for each other, also if they are retained or have a deduplication ID.
+func TestSporadicPublishesShareCommits(t *testing.T) {
+	const readings = 500
+	for _, kind := range []string{"plain", "retained", "with an ID"} {
+		brokertest.Run(t, kind, func(t *testing.T) {
+			b := brokertest.Open(t, t.TempDir())
+			c := brokertest.Connect(t, b)
+			p := brokertest.NewPublisher(t, c)
+			topic, err := c.CreateTopic(t.Context(), topology.TopicSpec{Name: "readings", Partitions: 1})
+			brokertest.Must(t, err)
+			entries := &brokertest.StoreOf(t, b, topic).Metrics().Entries
+			before := entries.Load()
+
+			for i := range uint64(readings) {
+				opt := publish.Options{Sporadic: true, Retain: kind == "retained"}
+				if kind == "with an ID" {
+					opt.ID = kernel.NewDedupID(fmt.Append(nil, i))
+				}
+				_, err := p.Raw.Send("readings", &kernel.Record{Value: []byte("x")}, opt, i)
+				brokertest.Must(t, err)
+				brokertest.Pass(2 * time.Millisecond)
+			}
+
+			brokertest.Must(t, p.Outcomes.Wait(t, readings-1).Err)
+			if got := entries.Load() - before; got == 0 || got > readings/3 {
+				t.Errorf("got %d entries for %d readings, want 1 to %d", got, readings, readings/3)
 			}
 		})
 	}

@@ -119,15 +119,7 @@ func (ib *Inboxes) Append(a *datagroup.Append, targets *store.TargetSet, done ke
 		key.ID = kernel.NewDedupID(append(key.ID[:len(key.ID):len(key.ID)], p.names...))
 	}
 
-	switch {
-	case len(a.Puts) > 0:
-		return replica.AppendWithKV(targets, r, a.Puts, key, done, token)
-	case key != kernel.IdempotencyKey{}:
-		return replica.AppendIdempotent(targets, r, key, done, token)
-	case a.More:
-		return replica.AppendMore(targets, r, done, token)
-	}
-	return replica.Append(targets, r, done, token)
+	return replica.AppendRecord(targets, r, store.RecordOptions{Key: key, Puts: a.Puts, More: a.More}, done, token)
 }
 
 // start returns a record whose only header holds the names.
@@ -167,7 +159,7 @@ func skip(replica *store.Replica, a *datagroup.Append, unmatched bool, done kern
 	}
 	key := a.Key
 	key.ID = kernel.DedupID{}
-	return replica.AppendWithKV(nil, nil, a.Puts, key, done, token)
+	return replica.AppendRecord(nil, nil, store.RecordOptions{Key: key, Puts: a.Puts, More: a.More}, done, token)
 }
 
 // chunkBytes is the size from which appendBatch starts another batch.
