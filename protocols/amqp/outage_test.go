@@ -3,6 +3,7 @@ package amqp
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -14,25 +15,25 @@ var errLeaderFailed = kernel.NewError(kernel.CodeUnknown, "no leader")
 
 // beginOutage leaves channel 1 with a publish in flight and then methods, and channel 2 with a held publish.
 func (c *waitingClient) beginOutage(methods ...wire.Method) {
-	must(c.t, c.nc.SetDeadline(time.Time{}))
-	c.bytes(publishAnd(1, methods...))
-	c.send(2, &wire.ChannelOpen{})
+	must(c.T, c.Conn.SetDeadline(time.Time{}))
+	c.Write(publishAnd(1, methods...))
+	c.Send(2, &wire.ChannelOpen{})
 	c.expect("2 channel.open-ok")
 
 	var alarms alarm.Snapshot
 	alarms.Leader.On = true
 	c.node.setAlarms(&alarms)
-	c.bytes(publishAnd(2))
+	c.Write(publishAnd(2))
 	c.expect()
 }
 
 // expectCloseAfter checks that the kernel gets a number of publishes before the connection is closed.
 func (c *waitingClient) expectCloseAfter(publishes int) {
-	c.t.Helper()
-	time.Sleep(3 * time.Second) // synctest fake time
+	c.T.Helper()
+	passTime(3 * time.Second)
 	c.expect("0 connection.close 320")
 	if got := c.node.sync(nil); got != publishes {
-		c.t.Errorf("got %d publishes after the outage, want %d", got, publishes)
+		c.T.Errorf("got %d publishes after the outage, want %d", got, publishes)
 	}
 }
 
@@ -54,7 +55,7 @@ func TestOutageClosesOnlyAfterTheBacklog(t *testing.T) {
 		const publishes = 20_000
 		c.beginOutage()
 		c.node.sync(errLeaderFailed)
-		go func() { _, _ = c.nc.Write(bytes.Repeat(publishAnd(2), publishes)) }()
+		go func() { _, _ = c.Conn.Write(bytes.Repeat(publishAnd(2), publishes)) }()
 		c.expect()
 
 		c.node.alarm(false)
@@ -72,7 +73,7 @@ func TestOutageClosesOnlyAfterTheBacklog(t *testing.T) {
 		c.beginOutage()
 		c.node.sync(errLeaderFailed)
 		c.node.alarm(true)
-		time.Sleep(time.Minute) // synctest fake time
+		passTime(time.Minute)
 		c.expect()
 
 		c.node.alarm(false)
@@ -84,8 +85,8 @@ func TestOutageClosesOnlyAfterTheBacklog(t *testing.T) {
 		c.node.sync(errLeaderFailed)
 		c.node.alarm(false)
 		for range 110 {
-			c.bytes(publishAnd(2))
-			time.Sleep(100 * time.Millisecond) // synctest fake time
+			c.Write(publishAnd(2))
+			passTime(100 * time.Millisecond)
 		}
 		c.expect("0 connection.close 320")
 	})
@@ -93,11 +94,17 @@ func TestOutageClosesOnlyAfterTheBacklog(t *testing.T) {
 	runWaiting(t, "client that closes", func(_ *testing.T, c *waitingClient) {
 		c.beginOutage()
 		c.node.sync(errLeaderFailed)
-		c.send(0, &wire.ConnectionClose{})
+		c.Send(0, &wire.ConnectionClose{})
 		c.node.alarm(false)
 		c.expect()
 
 		c.node.sync(nil)
 		c.expect("0 connection.close 320", "0 connection.close-ok")
 	})
+}
+
+// passTime advances the fake time, and waits until the server has nothing left to do.
+func passTime(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
 }
