@@ -96,7 +96,7 @@ func (s storedObjects) RetainedTopics(ctx context.Context, tenant, filter string
 
 func (s storedObjects) Exceeds(t *kernel.Topic, bytes int64) bool {
 	topics := []status.Topic{{Topic: t}}
-	s.c.s.status.MeasureTopics(context.WithoutCancel(s.c.ctx), topics) // a comparison may outlast the request's timeout
+	s.c.s.status.MeasureTopics(context.WithoutCancel(s.c.ctx), topics) // a comparison may exceed the request's timeout
 	space := topics[0].Stats.GetSpace()
 	return topics[0].Stats == nil || space.GetDisk()+space.GetBucket() > bytes
 }
