@@ -51,3 +51,13 @@ func (ib *Inboxes) ForgetIndex(topic kernel.TopicID) error {
 	}
 	return ib.leader.Put(ib.leader.Context(), writes)
 }
+
+// Watermark returns the offset below which the index of a topic is stored.
+func (ib *Inboxes) Watermark(topic kernel.TopicID) int64 {
+	for _, set := range ib.allSets() {
+		if set.topic == topic {
+			return set.watermark.Load()
+		}
+	}
+	return 0
+}

@@ -42,7 +42,8 @@ func TestIndexerPassesAnUnreadableMessageAndReturnsToIt(t *testing.T) {
 		f.publish("a", values[i])
 	}
 
-	f.until("a block is stored", func() bool { return f.blocks() == 1 })
+	// A later sweep would store a watermark above the forgotten entries.
+	f.until("the whole index is stored", func() bool { return f.x.Watermark(f.topic) == int64(len(values)) })
 	brokertest.Must(t, f.x.ForgetIndex(f.topic))
 	_, err := f.leader.Store().Checkpoint(brokertest.Soon(t))
 	brokertest.Must(t, err)
