@@ -246,7 +246,7 @@ export function vhostColumn() {
 /** A search field that reports its text after a pause in typing. */
 export function Search({ label, value = "", onChange }) {
   const [text, setText] = useState(value);
-  useEffect(() => setText(value), [value]);
+  useLayoutEffect(() => setText(value), [value]); // a deferred effect would erase what was typed meanwhile
   useEffect(() => {
     const timer = setTimeout(() => text !== value && onChange(text), 250);
     return () => clearTimeout(timer);
