@@ -161,6 +161,10 @@ func (ct *content) complete(body []byte) error {
 	if reply != nil {
 		ct.props.ReplyTo = reply
 	}
+	if ch.confirms == nil && ch.tx == nil {
+		ch.c.gate.NoteUnconfirmed()
+	}
+
 	if ch.tx != nil {
 		err = ch.tx.addPublish(ct, reply, body)
 	} else if !ch.c.mustHoldPublish() && ct.admitted {

@@ -302,6 +302,9 @@ func (l *publisher) receive(m *message) error {
 		return l.onRequest(m)
 	}
 
+	if m.settled {
+		c.gate.NoteUnconfirmed()
+	}
 	if !c.gate.Holding() && !c.client.Alarms().Any() {
 		pause, err := m.publish()
 		if pause == 0 && !errors.Is(err, flow.ErrBlocked) {

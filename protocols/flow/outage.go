@@ -8,8 +8,8 @@ import (
 )
 
 // A client does not repeat publishes without confirms, so an outage must not close a connection that holds any. More of
-// them may wait in the socket and in the client, because the gate has stopped reading. All these are the connection's
-// backlog. A close that the outage causes is therefore deferred until the backlog has been passed to the kernel.
+// them may wait in the socket and in the client, because the gate is full or a method waits for the kernel. All these are
+// the connection's backlog. A close that the outage causes is deferred until the backlog has been passed to the kernel.
 //
 // Nothing marks the end of the backlog. It counts as read when no input has arrived for backlogInterval. A client that
 // never pauses gets busyChecks such intervals, and up to maxBacklogChecks while the node is behind its input, as it is
@@ -22,6 +22,7 @@ const (
 
 // outageState is the part of a Gate that defers a close. The reader owns all fields except the atomics.
 type outageState struct {
+	expected    atomic.Bool            // the client has published without confirms, so unread input may be such publishes
 	unconfirmed atomic.Int64           // held publishes without confirms
 	backlog     atomic.Bool            // a part of the backlog may be unread
 	end         atomic.Pointer[func()] // the deferred close, or nil
@@ -31,8 +32,20 @@ type outageState struct {
 	received  int64 // Input.received at the last check
 }
 
-// MustStayOpen reports whether the node has no majority while publishes without confirms are held.
-func (g *Gate) MustStayOpen() bool { return g.outage.unconfirmed.Load() > 0 && g.Alarms().Leader.On }
+// NoteUnconfirmed records that the client publishes without confirms.
+func (g *Gate) NoteUnconfirmed() {
+	if !g.outage.expected.Load() {
+		g.outage.expected.Store(true)
+	}
+}
+
+// MustStayOpen reports whether the node has no majority while publishes without confirms are held or may be unread.
+func (g *Gate) MustStayOpen() bool {
+	if !g.outage.expected.Load() || !g.Alarms().Leader.On {
+		return false
+	}
+	return g.outage.unconfirmed.Load() > 0 || listener.HasInput(g.Input.nc)
+}
 
 // DefersClose reports whether AfterOutage would defer its call.
 func (g *Gate) DefersClose() bool {

@@ -154,7 +154,7 @@ func (o *outageClients) startDevices(address, prefix string) {
 
 func (o *outageClients) openWorkers() {
 	o.idle = o.openWorker()
-	o.publishing = []outageWorker{o.openWorker(), o.openWorker()}
+	o.publishing = []outageWorker{o.openWorker(), o.openWorker(), o.openWorker()}
 }
 
 func (o *outageClients) openWorker() outageWorker {
@@ -182,6 +182,12 @@ func (w outageWorker) publish(t *testing.T, name string) []string {
 	return payloads
 }
 
+// blockReader sends a publish and a method that waits for it, so that the node leaves later publishes in the socket.
+func (w outageWorker) blockReader(t *testing.T) {
+	w.publish(t, "before a method")
+	harness.Must(t, w.ch.QueueBind("readings", "other", "amq.topic", true, nil))
+}
+
 // wantWorkersReleased checks that the idle worker is closed and refused, and that the others are only cancelled.
 func (o *outageClients) wantWorkersReleased(begin time.Time) {
 	t := o.t
@@ -189,16 +195,15 @@ func (o *outageClients) wantWorkersReleased(begin time.Time) {
 	defer cancel()
 
 	o.publishing[0].publish(t, "in flight") // its failure must not discard the held publishes
+	o.publishing[1].blockReader(t)
 	wait.For(t, "the node notices the outage", func() bool { return notReady(o.node) })
 	for i, w := range o.publishing {
 		o.held = append(o.held, w.publish(t, fmt.Sprint("held by ", i))...)
 	}
 
 	_, err := o.idle.receiver.Receive(ctx, nil)
-	if e, ok := errors.AsType[*amqp10.ConnError](
-		err,
-	); !ok || e.RemoteErr == nil ||
-		e.RemoteErr.Condition != amqp10.ErrCondConnectionForced {
+	closed, ok := errors.AsType[*amqp10.ConnError](err)
+	if !ok || closed.RemoteErr == nil || closed.RemoteErr.Condition != amqp10.ErrCondConnectionForced {
 		t.Errorf("idle AMQP 1.0 worker: got %v, want amqp:connection:forced", err)
 	}
 	if e := harness.Receive(t, o.idle.closed); e == nil || e.Code != amqp.ConnectionForced {
