@@ -145,15 +145,15 @@ func (c *fakeClient) Attach(
 	expiry := a.Expiry
 	n := c.node
 	n.mu.Lock()
-	s := n.sessions[id]
-	n.mu.Unlock()
-	if s != nil && s.onTakeover != nil {
-		s.onTakeover()
-		<-s.detached
+	defer n.mu.Unlock()
+	if s := n.sessions[id]; s != nil && s.onTakeover != nil {
+		takeOver, detached := s.onTakeover, s.detached
+		n.mu.Unlock()
+		takeOver()
+		<-detached
+		n.mu.Lock()
 	}
 
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	s, present := n.sessions[id]
 	if s != nil && s.left != nil {
 		s.left.Stop()
