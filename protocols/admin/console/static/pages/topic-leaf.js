@@ -199,7 +199,7 @@ function clearRetained(vhost, topic) {
 }
 
 /** Says which log the history comes from and how far back that goes, or why there is none. */
-function Source({ vhost, topic, logs, log, onChange }) {
+function Source({ vhost, topic, logs, log, searching, onChange }) {
   const readable = logs.filter((other) => other.readable);
   if (!log) {
     return html`
@@ -212,9 +212,10 @@ function Source({ vhost, topic, logs, log, onChange }) {
 
   const reach =
     log.oldest_record_age_ms > 0 ? `goes back ${duration(log.oldest_record_age_ms)}` : "has no older messages";
+  const link = html`<${Link} to=${[log.queue ? "queues" : "topics", vhost, log.name]}>${log.name}<//>`;
   return html`
     <p>
-      From the ${log.queue ? "queue" : "Kafka topic"} <${Link} to=${[log.queue ? "queues" : "topics", vhost, log.name]}>${log.name}<//>,
+      ${searching ? "Searching" : "From"} the ${log.queue ? "queue" : "Kafka topic"} ${searching ? log.name : link},
       ${" "}which ${reach}. <${Muted}>Retention: ${retention(log)}.<//>
     </p>
     ${
@@ -308,6 +309,8 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
 
   const newest = live.at(-1) ?? (last && !last.retained ? (messages.at(-1) ?? last) : (retained ?? messages.at(-1)));
   const current = selected ?? newest;
+  const historyPending = log ? !history.done : !logs && !logsError;
+  const searching = historyPending && !current && !error; // it is too early to say that the topic has no value
   // On amq.topic, the dots and stars of a key without a slash would stand for another topic.
   const canPublish = topic.includes("/") || !/[.*]/.test(topic);
   const actions = html`
@@ -320,10 +323,10 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
     <div class="stack topic-leaf" ref=${element} role="region" aria-label="Topic ${topic}">
       <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} note=${selected && `At ${dateTime(selected.timestamp)}`} actions=${actions}>
         ${error && html`<${Alert}>${error.message}<//>`}
-        ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title="No value yet" />`}
+        ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title=${searching ? "Searching for the last value" : "No value yet"} />`}
       <//>
       <${Card} title="History" actions=${html`<${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />`}>
-        ${logs && html`<div class="history-source"><${Source} vhost=${vhost} topic=${topic} logs=${logs} log=${log} onChange=${setLogName} /></div>`}
+        ${logs && html`<div class="history-source"><${Source} vhost=${vhost} topic=${topic} logs=${logs} log=${log} searching=${searching} onChange=${setLogName} /></div>`}
         ${(history.error ?? logsError) && html`<${Alert}>The history cannot be read. ${(history.error ?? logsError).message}<//>`}
         ${source && html`<div class="card-footer"><${Progress} history=${history} /><div class="actions"><${Downloads} source=${source} range=${range} /></div></div>`}
       <//>
