@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -203,13 +204,13 @@ func publishWide(t *testing.T, g *Replica, set *TargetSet, n int) {
 	a.wait(t, n)
 }
 
-// eventually ticks the group until ok returns true.
+// eventually ticks a durable group until ok returns true.
 func eventually(t *testing.T, g *Replica, what string, ok func() bool) {
 	t.Helper()
 	for ctx := soon(t); !ok(); {
 		g.tick()
 		if err := g.Put(ctx, nil); err != nil {
-			t.Fatalf("waiting for %s: %v", what, context.Cause(ctx))
+			t.Fatalf("waiting for %s: %v", what, cmp.Or(context.Cause(ctx), err))
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -199,7 +200,7 @@ func TestDeliveryLimit(t *testing.T) {
 		}
 
 		c.Leave()
-		eventually(t, g, "the delivery-limit discard", func() bool {
+		wait.For(t, "the delivery-limit discard", func() bool {
 			return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0
 		})
 		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 0 || g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) != 1 {
