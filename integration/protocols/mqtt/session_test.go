@@ -224,10 +224,13 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 			restart()
 			b.Run()
 			for _, req := range reqs {
+				// A share group logs its delivery mark ahead of the records, and a crash may come before it is lowered.
+				mayFlagUnsent := req.ClientID == "killed-shared"
 				p := open(t, b.Addresses, req)
 				for i, m := range p.WantMessages(true, series(0, 8)...) {
-					if m.Dup != (i < 5) {
-						t.Errorf("%s: %s after the restart: DUP %v", req.ClientID, m.Payload, m.Dup)
+					wasSent := i < 5
+					if m.Dup != wasSent && (wasSent || !mayFlagUnsent) {
+						t.Errorf("%s: %s after the restart: got DUP %v, want %v", req.ClientID, m.Payload, m.Dup, wasSent)
 					}
 				}
 				p.Disconnect()
