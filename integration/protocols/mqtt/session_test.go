@@ -224,7 +224,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 			restart()
 			b.Run()
 			for _, req := range reqs {
-				// A share group logs its delivery mark ahead of the records, and a crash may come before it is lowered.
+				// A share group records offsets as delivered in advance, so after a crash unsent messages may have DUP.
 				mayFlagUnsent := req.ClientID == "killed-shared"
 				p := open(t, b.Addresses, req)
 				for i, m := range p.WantMessages(true, series(0, 8)...) {

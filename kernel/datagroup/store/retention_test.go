@@ -204,7 +204,7 @@ func publishWide(t *testing.T, g *Replica, set *TargetSet, n int) {
 	a.wait(t, n)
 }
 
-// eventually ticks a durable group until ok returns true.
+// eventually runs the periodic work of g, which must be durable, until ok returns true.
 func eventually(t *testing.T, g *Replica, what string, ok func() bool) {
 	t.Helper()
 	for ctx := soon(t); !ok(); {
