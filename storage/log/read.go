@@ -210,20 +210,20 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 	return w.end, -1, err
 }
 
-// RetainedOffset returns the highest batch boundary after which the partition holds at least keep bytes, or Start if
-// the whole partition is smaller than keep. keep must be positive.
+// RetainedOffset returns the highest batch boundary after which the partition holds at least keep bytes. If there is
+// none from Start on, it returns an offset below Start, which may be negative. keep must be positive.
 func (p *Partition) RetainedOffset(keep int64) (int64, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
 		base, err := w.batchExceeding(keep - 1)
 		if err == nil || !stale(err) || try == maxTries {
-			return max(w.start, base), p.log.readerError(err)
+			return base, p.log.readerError(err)
 		}
 	}
 }
 
 // batchExceeding adds up the sizes of the batches from the newest to the oldest. It returns the base offset of the
-// batch at which the sum exceeds size, or 0 if the sum never does.
+// batch at which the sum exceeds size, or -1 if the sum never does.
 func (w *walker) batchExceeding(size int64) (base int64, err error) {
 	if w.dropped {
 		return 0, ErrDropped
@@ -255,7 +255,7 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 			return w.batchExceedingIn(r, total+r.Bytes-size)
 		}
 	}
-	return 0, nil
+	return -1, nil
 }
 
 // batchExceedingIn adds up the sizes of a run's batches from the oldest on, and returns the base offset of the batch at

@@ -27,7 +27,7 @@ func TestTimeAndRetainedOffset(t *testing.T) {
 	}
 
 	for _, c := range []struct{ keep, offset int64 }{
-		{1, 27}, {one, 27}, {one + 1, 24}, {5 * one, 15}, {6*one + 1, 9}, {10*one - 1, 0}, {11 * one, 0},
+		{1, 27}, {one, 27}, {one + 1, 24}, {5 * one, 15}, {6*one + 1, 9}, {10*one - 1, 0}, {10 * one, 0}, {11 * one, -1},
 	} {
 		if off, err := p.RetainedOffset(c.keep); err != nil || off != c.offset {
 			t.Errorf("RetainedOffset(%d) = %d, %v; want %d", c.keep, off, err, c.offset)

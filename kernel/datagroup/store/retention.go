@@ -408,7 +408,7 @@ func (p *partition) beyondSize(keep, owned int64) int64 {
 
 	start := p.Log.Start()
 	at, err := p.Log.RetainedOffset(keep + step - slack)
-	if err == nil && (at > start || last.offset > start || last.lowered) {
+	if err == nil && (at >= start || last.offset > start || last.lowered) {
 		at, err = p.Log.RetainedOffset(keep)
 	}
 	if err != nil {

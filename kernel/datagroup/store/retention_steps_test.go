@@ -63,3 +63,29 @@ func TestRetentionTrimsInSteps(t *testing.T) {
 		})
 	}
 }
+
+// Only whole batches are deleted, so a partition may keep one batch that crosses its limit. That batch is part of the
+// step, not an addition to it.
+func TestSizeRetentionExceedsItsLimitByOneStepAtMost(t *testing.T) {
+	var one record.Builder
+	one.Append(numbered(1))
+	batch := int64(len(one.Bytes()))
+
+	for limit := batch / 2; limit < 30*batch; limit += batch / 3 {
+		g := newReplica(Config{Shards: 1, Logger: zerolog.Nop()})
+		g.fsm.SetLog(log.NewVolatile())
+		applyAt(g, 1, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{Retention: kernel.Retention{Bytes: limit}}}, 1))
+		s, p := g.shards[0], g.partition(1)
+		most := limit + max(limit/stepsPerLimit, batch-1)
+
+		for p.Log.End() < 50 {
+			applyAt(g, 1, nil)
+			p.Log.Trim(s.deletable(p))
+
+			least := min(limit, p.Log.End()*batch)
+			if got := p.Log.Bytes(); got < least || got > most {
+				t.Fatalf("bytes kept in batches of %d under a limit of %d: got %d, want %d to %d", batch, limit, got, least, most)
+			}
+		}
+	}
+}
