@@ -2,12 +2,12 @@ package record
 
 import (
 	"bytes"
-	"compress/gzip"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 
+	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 )
@@ -15,9 +15,9 @@ import (
 // Filter removes records from batches, for log compaction. It reuses its buffers and
 // encoders, and is not safe for concurrent use. The zero value is ready to use.
 //
-// Replicas must produce identical bytes, so Filter uses only encoders whose output does
-// not depend on the CPU. Snappy's does, so snappy batches are rewritten with gzip, which
-// every client can read.
+// Replicas must produce identical bytes, so Filter uses only encoders that go.mod pins, and whose
+// output does not depend on the CPU. The standard library's gzip changes with the version of Go.
+// Snappy depends on the CPU, so snappy batches are rewritten with gzip, which every client can read.
 type Filter struct {
 	Decompressor *Decompressor // nil has the default limits
 

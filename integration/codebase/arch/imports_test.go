@@ -346,6 +346,24 @@ func TestKernelDoesNotImportProtocols(t *testing.T) {
 	}
 }
 
+// Replicas compare what these folders write, and may be built with different versions of Go.
+func TestReplicatedBytesDoNotDependOnTheToolchain(t *testing.T) {
+	replicated := []string{"storage", "sharegroup", "kernel/datagroup/store", "metasvc/catalog"}
+	for _, s := range sources(t) {
+		isReplicated := slices.ContainsFunc(replicated, func(folder string) bool { return under(s.folder, folder) })
+		if !isReplicated || strings.HasSuffix(s.path, "_test.go") {
+			continue
+		}
+
+		for _, imp := range s.file.Imports {
+			path := strings.Trim(imp.Path.Value, `"`)
+			if under(path, "compress") || path == "encoding/gob" || path == "unicode" {
+				t.Errorf("%s imports %s, whose results change with the version of Go; want a package that go.mod pins", s.path, path)
+			}
+		}
+	}
+}
+
 func TestImportRulesRefuseUpwardImports(t *testing.T) {
 	for _, c := range [][2]string{
 		{"kernel", "kernel/rules/auth"},

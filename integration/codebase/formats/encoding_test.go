@@ -222,9 +222,42 @@ func TestFormatOfCompactedBatches(t *testing.T) {
 				sum := sha256.Sum256(out)
 				samples[fmt.Sprintf("SHA-256 of %d records with %s", records, name)] = sum[:]
 			}
+			samples["SHA-256 of varied batches with "+name] = hashVariedBatches(t, &filter, codec)
 		}
 		return samples
 	})
+}
+
+// hashVariedBatches compacts batches of many sizes and degrees of randomness, so that the encoder chooses every kind of
+// block. It also checks that the result does not depend on the filter's earlier work, which a restarted replica lacks.
+func hashVariedBatches(t *testing.T, used *record.Filter, codec kgo.CompressionCodec) []byte {
+	keep := func(v *record.View) bool { return v.Timestamp > 0 }
+	random := rand.NewPCG(3, 4)
+	sum := sha256.New()
+
+	for i := range 48 {
+		var b record.Builder
+		for timestamp := range int64(8) {
+			symbols := uint64(2) << (random.Uint64() % 8)
+			value := make([]byte, random.Uint64()%(4<<(i%16)))
+			for at := range value {
+				value[at] = byte(random.Uint64() % symbols)
+			}
+			b.Append(&record.Record{Value: value, Timestamp: timestamp})
+		}
+		batch := compress(t, b.Finish(nil), codec)
+
+		got, _, err := used.Apply(batch, 0, keep)
+		harness.Must(t, err)
+		want, _, err := new(record.Filter).Apply(batch, 0, keep)
+		harness.Must(t, err)
+
+		if !bytes.Equal(got, want) {
+			t.Errorf("batch %d: a used filter wrote %d bytes that differ from the %d of a new one", i, len(got), len(want))
+		}
+		sum.Write(got)
+	}
+	return sum.Sum(nil)
 }
 
 // Replicas compress their segments themselves, and must get the same bytes whatever their release and
