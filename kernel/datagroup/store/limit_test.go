@@ -347,6 +347,37 @@ func TestRejectPublish(t *testing.T) {
 	}
 }
 
+// Publishes arrive here while earlier ones are being applied, and each must count exactly once.
+func TestRejectPublishIsExactForPipelinedPublishes(t *testing.T) {
+	const limit = 300
+	both(t, func(t *testing.T, g *Replica) {
+		for round := range 40 {
+			part, id := limitedQueue(t, g, byte(round+1), limited(func(l *kernel.Limits) {
+				l.Overflow = kernel.RejectPublish
+				if round%2 == 0 {
+					l.MaxLength = limit
+				} else {
+					l.MaxBytes = limit * int64(len(numbered(0).Value))
+				}
+			}))
+			targets := g.Targets(part)
+			topic := g.shareGroup(id).topic
+
+			a := newAnswers()
+			sent := 0
+			for ; topic.Ends.Load() < limit && sent < 100*limit; sent++ {
+				must(t, g.Append(targets, numbered(0), a, uint64(sent)))
+			}
+
+			for n, result := range a.wait(t, sent) {
+				if accepted := result.Err == nil; accepted != (n < limit) {
+					t.Fatalf("round %d: publish %d = %v, want success exactly for the first %d", round, n, result.Err, limit)
+				}
+			}
+		}
+	})
+}
+
 // cemetery records dead letters.
 type cemetery struct {
 	mu      sync.Mutex

@@ -34,6 +34,11 @@ type maxLengthGuard struct {
 	goneBytes   atomic.Int64
 
 	pending, pendingBytes int64 // accepted and not applied; under the proposer's mutex
+
+	// While an entry is being applied, its records are no longer pending, and the topic has counted only some of them.
+	// These are the topic's counts after that entry, and 0 at other times. They are under the proposer's mutex.
+	nextEnds  int64
+	nextBytes int64
 }
 
 // guarded is the number and size of a proposal's records that are pending at one guard.
@@ -46,10 +51,13 @@ type guarded struct {
 // full reports whether n more records with a total size of bytes would exceed a limit. The proposer's mutex is held.
 func (g *maxLengthGuard) full(n, bytes int64) bool {
 	t := g.share.topic
-	if g.max >= 0 && t.Ends.Load()-g.gone.Load()+g.pending+n > g.max {
+	accepted := max(t.Ends.Load(), g.nextEnds) + g.pending
+	if g.max >= 0 && accepted-g.gone.Load()+n > g.max {
 		return true
 	}
-	return g.maxBytes >= 0 && t.Bytes.Load()-g.goneBytes.Load()+g.pendingBytes+bytes > g.maxBytes
+
+	acceptedBytes := max(t.Bytes.Load(), g.nextBytes) + g.pendingBytes
+	return g.maxBytes >= 0 && acceptedBytes-g.goneBytes.Load()+bytes > g.maxBytes
 }
 
 // guard creates, updates or removes a group's length guard.
@@ -202,6 +210,34 @@ func (p *proposer) release(pr *proposal) {
 	}
 	clear(pr.guards)
 	pr.guards = pr.guards[:0]
+}
+
+// beginApply keeps the records of a proposal counted at its guards until Applied. The mutex must be held.
+func (p *proposer) beginApply(pr *proposal) {
+	for _, x := range pr.guards {
+		t := x.guard.share.topic
+		x.guard.nextEnds = t.Ends.Load() + x.n
+		x.guard.nextBytes = t.Bytes.Load() + x.bytes
+		p.applying = append(p.applying, x.guard)
+	}
+	p.release(pr)
+}
+
+// Applied implements fsm.Proposer. The topics have now counted what the entry stored, which excludes duplicates.
+func (p *proposer) Applied() {
+	if len(p.applying) == 0 {
+		return
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, g := range p.applying {
+		g.nextEnds = 0
+		g.nextBytes = 0
+	}
+	clear(p.applying)
+	p.applying = p.applying[:0]
 }
 
 // sizeOf returns the amount that an encoded batch counts against guards.

@@ -90,6 +90,9 @@ type proposer struct {
 	kept         int      // bytes in them
 	spareEntries []*pendingEntry
 	spare        []*proposal
+
+	// applying holds the guards of the entry that is being applied. Only the state machine's goroutine uses it.
+	applying []*maxLengthGuard
 }
 
 func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
@@ -419,7 +422,7 @@ func (p *proposer) Take(boot, counter uint64) fsm.Proposal {
 		p.overlap.committed(time.Duration(p.clock.mono() - pr.proposedAt))
 	}
 	p.remove(pr)
-	p.release(pr)
+	p.beginApply(pr)
 	return pr
 }
 

@@ -210,6 +210,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 
 // complete queues the entry's proposal for the completer.
 func (m *Machine) complete() {
+	m.Proposer.Applied()
 	m.proposal.outcome().Index = m.entry.Index
 	m.Completer.Add(m.proposal)
 	m.proposal = nil

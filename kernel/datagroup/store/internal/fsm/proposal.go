@@ -8,6 +8,8 @@ type Proposer interface {
 	// Take removes and returns the pending proposal whose entry header has this boot ID and
 	// counter. It returns nil if no caller in this process waits for that entry.
 	Take(boot, counter uint64) Proposal
+	// Applied reports that the entry of the last Take has had all its effects.
+	Applied()
 	// Reject reports that the entry of a proposal from Take is in the log, but has no effect.
 	Reject(p Proposal)
 	// Reached reports that all entries before term are applied.
