@@ -22,9 +22,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Version is the program version, set at link time.
-var Version = "0.1.0-dev"
-
 // ConfigError is a startup error that the operator must fix; restarting does not help.
 type ConfigError struct{ Err error }
 
