@@ -19,6 +19,7 @@ import (
 // once by each test process.
 func Binary(t testing.TB) string {
 	t.Helper()
+	Must(t, recordInputs())
 	path, err := binary()
 	Must(t, err)
 	return path
@@ -28,21 +29,29 @@ var binary = sync.OnceValues(func() (string, error) {
 	if p := os.Getenv("TRIVIUM_BIN"); p != "" {
 		return p, nil
 	}
+	return buildBroker("trivium.test", exec.Command("go", "build"))
+})
+
+// buildBroker completes and runs a go build command, and returns the path of the named file in bin.
+func buildBroker(name string, build *exec.Cmd) (string, error) {
 	root, err := moduleRoot()
 	if err != nil {
 		return "", err
 	}
+
 	// Other test processes may be building or running this file, so replace it atomically.
-	path := filepath.Join(root, "bin", "trivium.test")
+	path := filepath.Join(root, "bin", name)
 	fresh := fmt.Sprintf("%s.%d", path, os.Getpid())
 	defer os.Remove(fresh)
-	build := exec.Command("go", "build", "-o", fresh, "./cmd/trivium")
+	_ = os.Link(path, fresh) // go build does not link again if its output is up to date
+
+	build.Args = append(build.Args, "-buildvcs=false", "-ldflags=-w", "-o", fresh, "./cmd/trivium")
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the binary: %w\n%s", err, out)
+		return "", fmt.Errorf("build %s: %w\n%s", name, err, out)
 	}
 	return path, os.Rename(fresh, path)
-})
+}
 
 // moduleRoot returns the nearest enclosing directory that contains go.mod.
 func moduleRoot() (string, error) {

@@ -151,7 +151,7 @@ func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 		fmt.Fprintf(os.Stderr, "shared broker output (end):\n%s\n", p.Output())
 	}
 	_, err = p.Terminate()
-	return code, errors.Join(err, p.Crashes())
+	return code, errors.Join(err, p.Crashes(), recordInputsAfterRun())
 }
 
 func serveCommand(bin string, at Addresses, dir string) []string {

@@ -36,6 +36,7 @@ type Rule struct {
 // It is TEST_FAULTY_BIN, or else each test process builds it once.
 func FaultyBinary(t testing.TB) string {
 	t.Helper()
+	Must(t, recordInputs())
 	path, err := faultyBinary()
 	Must(t, err)
 	return path
@@ -45,38 +46,35 @@ var faultyBinary = sync.OnceValues(func() (string, error) {
 	if p := os.Getenv("TEST_FAULTY_BIN"); p != "" {
 		return p, nil
 	}
-	root, err := moduleRoot()
-	if err != nil {
-		return "", err
-	}
 	dir, err := os.MkdirTemp("", "trivium-faults-")
 	if err != nil {
 		return "", err
 	}
 	defer os.RemoveAll(dir)
-	overlay, err := steppedTime(dir)
+
+	// An overlay cannot replace files in the module cache, where a downloaded toolchain is. A link gives it another path.
+	installed, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		return "", fmt.Errorf("go env: %w", err)
+	}
+	goroot := filepath.Join(dir, "go")
+	if err := os.Symlink(strings.TrimSpace(string(installed)), goroot); err != nil {
+		return "", err
+	}
+	overlay, err := steppedTime(goroot, dir)
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(root, "bin", "trivium.faults")
-	fresh := fmt.Sprintf("%s.%d", path, os.Getpid())
-	defer os.Remove(fresh)
-	build := exec.Command("go", "build", "-tags", "faults,steps", "-overlay", overlay, "-o", fresh, "./cmd/trivium")
-	build.Dir = root
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the binary with faults: %w\n%s", err, out)
-	}
-	return path, os.Rename(fresh, path)
+
+	build := exec.Command(filepath.Join(goroot, "bin", "go"), "build", "-trimpath", "-tags", "faults,steps", "-overlay", overlay)
+	build.Env = append(os.Environ(), "GOROOT="+goroot, "GOTOOLCHAIN=local")
+	return buildBroker("trivium.faults", build)
 })
 
 // steppedTime returns a go build overlay in which time.Now is offset by the last value
 // passed to TriviumStep. As in a real clock step, the monotonic clock is unaffected.
-func steppedTime(dir string) (overlay string, err error) {
-	goroot, err := exec.Command("go", "env", "GOROOT").Output()
-	if err != nil {
-		return "", fmt.Errorf("go env: %w", err)
-	}
-	original := filepath.Join(strings.TrimSpace(string(goroot)), "src", "time", "time.go")
+func steppedTime(goroot, dir string) (overlay string, err error) {
+	original := filepath.Join(goroot, "src", "time", "time.go")
 	source, err := os.ReadFile(original)
 	if err != nil {
 		return "", err
