@@ -20,15 +20,16 @@ USE_BIN = TRIVIUM_BIN=$(call absolute,$(BIN))
 # JOBS is the number of packages tested at once. Most tests wait on timers and
 # fsync, so this exceeds the core count of a small machine.
 JOBS ?= 4
-# -count=1 because go test's result cache does not notice changes to $(BIN).
+# test-full and race also build and run the planted bugs, unless MUTANTS is empty.
+MUTANTS ?= 1
 GOTEST = $(USE_BIN) $(REPORT) $(GO) test -json -count=1 -p $(JOBS)
 REPORT = $(GO) run ./integration/support/testreport -skipped bin/$@-skipped.txt -failures bin/$@-failures.txt
 # The longest-running packages start first. PACKAGES selects others.
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/failures/cluster ./storage/raftgroup ./metasvc/... ./...
-# `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
+# `make test` runs the black-box tests of each protocol, one failover, and the unit tests that link little. Each further
 # package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
 FAST_PACKAGES := $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka operations/http protocols/mixed operations/pubsub features/shovels features/quota features/exchangelog operations/definitions features/routes operations/problems operations/serve codebase/formats codebase/arch codebase/mutants system/bench/page) \
-	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/amqp10/wire ./protocols/mqtt/wire ./cmd/trivium/config
+	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./kernel/datagroup/store/internal/fsm ./protocols/amqp/wire ./protocols/amqp10/wire ./protocols/mqtt/wire ./cmd/trivium/config
 
 .PHONY: help build demo test test-full fmt check clean
 
@@ -49,7 +50,7 @@ test: build ## the fast tests, with Go clients against the real binary; needs on
 	@$(GOTEST) -short -timeout 30m $(or $(PACKAGES),$(FAST_PACKAGES))
 
 test-full: build clients ## all tests: every package, clusters, crashes, Python, Node.js and C clients
-	$(GOTEST) -timeout 80m $(or $(PACKAGES),$(ALL_PACKAGES))
+	TEST_MUTANTS=$(MUTANTS) $(GOTEST) -timeout 80m $(or $(PACKAGES),$(ALL_PACKAGES))
 
 fmt: ## format the Go code and the console
 	$(GOLANGCI_LINT) fmt

@@ -53,7 +53,7 @@ RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $
 
 .PHONY: race race-short
 race: ## all unit tests under the race detector; needs a C compiler
-	CGO_ENABLED=1 $(GO) test -race -timeout 3h $(RACE_ROOTS)
+	TEST_MUTANTS=$(MUTANTS) CGO_ENABLED=1 $(GO) test -race -timeout 3h $(RACE_ROOTS)
 
 .PHONY: race-compile
 race-compile: ## only compile the packages of `make race-short`, into Go's build cache

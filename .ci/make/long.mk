@@ -11,8 +11,8 @@ long-suites: # lists them for the nightly workflow
 	@echo $(LONG_SUITES)
 
 .PHONY: test-mutants
-test-mutants: ## check that the simulations detect each planted bug; test-full does so too, unless TEST_SKIP_MUTANTS is set
-	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -lE 'mutants\.(Check|CheckedBroker|SkipIfUnwanted)\(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
+test-mutants: ## check that the simulations detect each planted bug; test-full does so too, unless MUTANTS is empty
+	TEST_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -lE 'mutants\.(Check|CheckedBroker|SkipIfUnwanted)\(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
 
 .PHONY: test-orders
 test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders

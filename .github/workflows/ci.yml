@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, TEST_SKIP_MUTANTS=1 make test-full, make docs]
+        command: [.ci/run, make test-full MUTANTS=, make docs]
     # .ci/run expects root on Debian. The cluster tests create network namespaces.
     container:
       image: golang:1.26-bookworm
@@ -35,3 +35,27 @@ jobs:
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}
+
+  # Nodes of one cluster may be built with different versions of Go, and must write the same bytes.
+  go-versions:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        go: [oldest, newest]
+    env:
+      GOTOOLCHAIN: local
+    steps:
+      - uses: actions/checkout@v5
+      - if: matrix.go == 'oldest'
+        uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - if: matrix.go == 'newest'
+        uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          check-latest: true
+      # With CI set, a test fails instead of skipping if a client in another language is missing.
+      - run: env -u CI make demo test

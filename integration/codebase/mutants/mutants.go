@@ -50,8 +50,8 @@ type Run struct {
 }
 
 // Check builds the tests of the package in the current directory with the named mutants,
-// runs them once per mutant, and fails t for each mutant that goes undetected. It skips t if
-// TEST_SKIP_MUTANTS is set, because each build takes about half a minute.
+// runs them once per mutant, and fails t for each mutant that goes undetected. It skips t unless
+// TEST_MUTANTS is set, because each build takes about half a minute.
 func Check(t *testing.T, run Run, names ...string) {
 	t.Helper()
 	SkipIfUnwanted(t)
@@ -83,18 +83,18 @@ func Broker(t *testing.T, names ...string) string {
 	return compile(t, names, "github.com/trivium-mq/trivium/cmd/trivium", "build")
 }
 
-// CheckedBroker is like Broker, but the binary checks its invariants. It skips t if TEST_SKIP_MUTANTS is set.
+// CheckedBroker is like Broker, but the binary checks its invariants. It skips t unless TEST_MUTANTS is set.
 func CheckedBroker(t *testing.T, names ...string) string {
 	t.Helper()
 	SkipIfUnwanted(t)
 	return compile(t, names, "github.com/trivium-mq/trivium/cmd/trivium", "build", "-tags", "invariants", "-ldflags", "-s -w")
 }
 
-// SkipIfUnwanted skips t if TEST_SKIP_MUTANTS is set.
+// SkipIfUnwanted skips t unless TEST_MUTANTS is set.
 func SkipIfUnwanted(t *testing.T) {
 	t.Helper()
-	if os.Getenv("TEST_SKIP_MUTANTS") != "" {
-		t.Skip("TEST_SKIP_MUTANTS is set; make test-mutants runs this")
+	if os.Getenv("TEST_MUTANTS") == "" {
+		t.Skip("make test-mutants runs this")
 	}
 }
 
