@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"math"
@@ -131,6 +132,34 @@ func RetainMillis(ms int64) Retention {
 	return Retention{Age: time.Duration(ms) * time.Millisecond}
 }
 
+// Millis returns the age limit as Kafka's retention.ms: -1 is unlimited, and 0 deletes records once they are settled.
+func (r Retention) Millis() int64 {
+	if r.Delete {
+		return 0
+	}
+	return cmp.Or(r.Age.Milliseconds(), -1)
+}
+
+// Limits returns the values of RetentionMs and RetentionBytes that describe r.
+func (r Retention) Limits() map[string]int64 {
+	return map[string]int64{RetentionMs: r.Millis(), RetentionBytes: cmp.Or(r.Bytes, -1)}
+}
+
+// RetentionLimit is the value of RetentionMs or RetentionBytes that is in force for a topic.
+type RetentionLimit struct {
+	Value  int64
+	Source string // SourceDefault, SourceArgument, SourceSetting or SourcePolicy
+	Policy string // the name of the policy or operator policy, for SourcePolicy
+}
+
+// The sources of a RetentionLimit.
+const (
+	SourceDefault  = "default"
+	SourceArgument = "argument"
+	SourceSetting  = "setting"
+	SourcePolicy   = "policy"
+)
+
 // Topic is one named log of 1..n partitions. Values are immutable snapshots.
 type Topic struct {
 	ID         TopicID
@@ -138,7 +167,7 @@ type Topic struct {
 	Name       string
 	Kind       TopicKind
 	Partitions int32
-	Retention  Retention
+	Retention  Retention // without policies; metacache.View.Retention returns the one in force
 	Config     TopicConfig
 	Location   Location // the data group that stores it, or partition 0 if Spread is set
 	Internal   bool     // hidden from clients' listings
@@ -156,9 +185,8 @@ type Topic struct {
 	// Fetched is set on a topic without Log once a Kafka consumer has read the topic or committed an offset in it. So a
 	// topic with neither Log nor Fetched has no consumer group.
 	Fetched bool
-	// SurvivesRestart is set on a non-durable queue once a Kafka producer or a route uses it, because both expect
-	// durability. A reader never sets it.
-	SurvivesRestart bool
+	// Produced is set on a topic without Log once a Kafka producer has written to it while it had no queue.
+	Produced bool
 	// Transactional is set before the first Kafka transaction writes to the topic. The leaders of its
 	// partitions then forward records to the MQTT subscribers of its name, in the order of the log.
 	Transactional bool
@@ -192,9 +220,15 @@ type Topic struct {
 	Collector *Collector
 }
 
-// KeepsHistory reports whether the topic stays until it is deleted as a topic. A queue that is declared on it cannot
-// shorten its retention.
+// KeepsHistory reports whether the topic stays until it is deleted as a topic.
 func (t *Topic) KeepsHistory() bool { return t.Log || t.Kept }
+
+// OwnsRetention reports whether the retention belongs to the topic, so that the arguments and policies of a queue can
+// only extend it. The history that a deleted queue has left belongs to the next queue of that name.
+func (t *Topic) OwnsRetention() bool {
+	isRedeclared := t.QueueDeleted && t.Queue != nil
+	return t.Log || t.Produced || (t.Kept && !isRedeclared)
+}
 
 // Volatile reports whether the topic's records belong to one process and end with it.
 func (t *Topic) Volatile() bool { return t.Location.IsProcess() }

@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -237,6 +238,7 @@ type ConfigChange struct {
 type ConfigUpdate struct {
 	Changes []ConfigChange
 	// Replace restores the defaults of all settings but Placement and ReplicationFactor before the changes are applied.
+	// It also keeps a retention setting that is not in force.
 	Replace bool
 	// ValidateOnly checks the update without storing it.
 	ValidateOnly bool
@@ -351,23 +353,17 @@ func (c TopicConfig) Cleanup(r Retention) Retention {
 	return r
 }
 
-// Configure replaces t.Config and updates the limits of t.Retention whose settings were set, changed or removed. The
-// other limits stay, so a queue keeps the retention of its declaration until a setting overrides it.
-func (t *Topic) Configure(next TopicConfig) {
-	changed := func(name string) bool { return next[name] != t.Config[name] }
-	r := &t.Retention
-	if r.Evictable && (changed(RetentionMs) || changed(RetentionBytes)) {
+// Override returns r with the limits that c sets explicitly.
+func (c TopicConfig) Override(r Retention) Retention {
+	if r.Evictable && (c.Has(RetentionMs) || c.Has(RetentionBytes)) {
 		r.Evictable, r.Bytes = false, 0 // a queue's default size limit must not shorten the requested age
 	}
-	if changed(RetentionMs) {
-		age := RetainMillis(next.Int(RetentionMs))
+	if c.Has(RetentionMs) {
+		age := RetainMillis(c.Int(RetentionMs))
 		r.Age, r.Delete = age.Age, age.Delete
 	}
-	if changed(RetentionBytes) {
-		r.Bytes = 0
-		if next.Int(RetentionBytes) >= 0 {
-			r.Bytes = max(next.Int(RetentionBytes), RetainNoBytes)
-		}
+	if c.Has(RetentionBytes) {
+		r.Bytes = max(cmp.Or(c.Int(RetentionBytes), RetainNoBytes), 0)
 	}
-	t.Config = next
+	return r
 }

@@ -5659,10 +5659,18 @@ components:
         receives_mqtt:
           type: boolean
           description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
+        retention_bytes: {type: integer, format: int64, description: for each partition; -1 is unlimited}
+        retention_bytes_policy: {type: string, x-omitempty: true}
+        retention_bytes_source: {type: string}
         retention_ms:
           type: integer
           format: int64
-          description: retention_ms is in milliseconds. -1 means unlimited; 0 deletes messages once they are acknowledged.
+          description: -1 is unlimited; 0 deletes messages once they are acknowledged
+        retention_ms_policy:
+          type: string
+          description: the policy or operator policy that is the source
+          x-omitempty: true
+        retention_ms_source: {type: string}
         state: {type: string}
         vhost: {type: string}
     LogConsumer:
@@ -6541,6 +6549,18 @@ components:
         receives_mqtt:
           type: boolean
           description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
+        retention_bytes: {type: integer, format: int64, description: for each partition; -1 is unlimited}
+        retention_bytes_policy: {type: string, x-omitempty: true}
+        retention_bytes_source: {type: string}
+        retention_ms:
+          type: integer
+          format: int64
+          description: -1 is unlimited; 0 deletes messages once they are acknowledged
+        retention_ms_policy:
+          type: string
+          description: the policy or operator policy that is the source
+          x-omitempty: true
+        retention_ms_source: {type: string}
         single_active_consumer_tag: {type: string, nullable: true}
         state: {type: string}
         type: {type: string}
@@ -7094,10 +7114,18 @@ components:
         receives_mqtt:
           type: boolean
           description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
+        retention_bytes: {type: integer, format: int64, description: for each partition; -1 is unlimited}
+        retention_bytes_policy: {type: string, x-omitempty: true}
+        retention_bytes_source: {type: string}
         retention_ms:
           type: integer
           format: int64
-          description: retention_ms is in milliseconds. -1 means unlimited; 0 deletes messages once they are acknowledged.
+          description: -1 is unlimited; 0 deletes messages once they are acknowledged
+        retention_ms_policy:
+          type: string
+          description: the policy or operator policy that is the source
+          x-omitempty: true
+        retention_ms_source: {type: string}
         state: {type: string}
         vhost: {type: string}
     TopicActivity:
@@ -7185,10 +7213,18 @@ components:
         receives_mqtt:
           type: boolean
           description: receives_mqtt reports whether the queue or topic stores the messages that are published to its MQTT name.
+        retention_bytes: {type: integer, format: int64, description: for each partition; -1 is unlimited}
+        retention_bytes_policy: {type: string, x-omitempty: true}
+        retention_bytes_source: {type: string}
         retention_ms:
           type: integer
           format: int64
-          description: retention_ms is in milliseconds. -1 means unlimited; 0 deletes messages once they are acknowledged.
+          description: -1 is unlimited; 0 deletes messages once they are acknowledged
+        retention_ms_policy:
+          type: string
+          description: the policy or operator policy that is the source
+          x-omitempty: true
+        retention_ms_source: {type: string}
         state: {type: string}
         vhost: {type: string}
     TopicList:
@@ -7226,6 +7262,10 @@ components:
         default: {type: string}
         explicit: {type: boolean}
         name: {type: string}
+        policy:
+          type: string
+          description: the policy that gives the value, even if the setting is explicit
+          x-omitempty: true
         value: {type: string}
     TopicSettings:
       type: object

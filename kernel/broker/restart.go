@@ -7,13 +7,13 @@ import "strconv"
 const restoresMark = "restores"
 
 // RestartedAlone reports whether this process is an ordinary start of a single node. As in RabbitMQ, such a start
-// deletes what is not durable and imports the definitions file again. The result is valid once the broker is ready.
+// deletes the temporary queues and imports the definitions file again. The result is valid once the broker is ready.
 //
 // The result is false for a node that expects peers, even while it is alone. It is also false at the first start after
 // a restore, when the node must serve everything that the backup holds.
 func (b *Broker) RestartedAlone() bool { return b.restartedAlone.Load() }
 
-// finishRestart decides the result of RestartedAlone and, if that is true, deletes the non-durable objects. It can be
+// finishRestart decides the result of RestartedAlone and, if that is true, deletes the temporary queues. It can be
 // repeated after an error.
 func (b *Broker) finishRestart() error {
 	if restores := len(b.View.State().Restores()); restores > 0 {
@@ -28,5 +28,5 @@ func (b *Broker) finishRestart() error {
 		return nil
 	}
 	b.restartedAlone.Store(true)
-	return b.Topology.DropNonDurable(b.ctx)
+	return b.Topology.DropTemporaryQueues(b.ctx)
 }

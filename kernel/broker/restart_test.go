@@ -23,7 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRestart checks that durable state survives a restart and non-durable state does not.
+// TestRestart checks that a restart keeps everything but temporary queues and sessions.
 func TestRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
@@ -45,11 +45,11 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 		Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}},
 	})
 
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "volatile"})
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "volatile", AutoDelete: true})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/audit/q", Durable: true})
 	for _, x := range []kernel.Exchange{
 		{Name: "x", Type: kernel.Topics, Durable: true, AutoDelete: true},
-		{Name: "gone", Type: kernel.Direct},
+		{Name: "non-durable", Type: kernel.Direct},
 	} {
 		if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 			t.Fatal(err)
@@ -57,7 +57,7 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	}
 
 	brokertest.Bind(t, c, "x", "q", "a.#")
-	brokertest.Bind(t, c, "gone", "q", "k")
+	brokertest.Bind(t, c, "non-durable", "q", "k")
 	if err := c.Bind(brokertest.Soon(t), kernel.Binding{
 		Exchange:  "amq.direct",
 		Queue:     "q",
@@ -138,8 +138,9 @@ func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, prod
 		t.Errorf("matched %d", n)
 	}
 
-	_, err = c.Exchange("gone")
-	brokertest.WantCode(t, err, kernel.CodeNotFound)
+	if n := p.ToExchange("non-durable", "k", "5"); n != 1 {
+		t.Errorf("queues bound to the non-durable exchange: got %d, want 1", n)
+	}
 	if got, err := c.Offsets(brokertest.Soon(t), "readers"); err != nil || !slices.Equal(got, []consumergroup.Offset{offset}) {
 		t.Errorf("%+v, %v", got, err)
 	}

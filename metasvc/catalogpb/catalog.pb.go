@@ -1564,7 +1564,7 @@ type Topic struct {
 	ExpiresAt        int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
 	Spread           []uint32               `protobuf:"varint,16,rep,packed,name=spread,proto3" json:"spread,omitempty"`                 // the data group of each partition; empty if all are in data_group
 	Fetched          bool                   `protobuf:"varint,20,opt,name=fetched,proto3" json:"fetched,omitempty"`
-	SurvivesRestart  bool                   `protobuf:"varint,33,opt,name=survives_restart,json=survivesRestart,proto3" json:"survives_restart,omitempty"` // although its queue is not durable
+	Produced         bool                   `protobuf:"varint,34,opt,name=produced,proto3" json:"produced,omitempty"` // a Kafka producer wrote to it while it had no queue
 	QueueDeleted     bool                   `protobuf:"varint,21,opt,name=queue_deleted,json=queueDeleted,proto3" json:"queue_deleted,omitempty"`
 	Filters          []string               `protobuf:"bytes,22,rep,name=filters,proto3" json:"filters,omitempty"` // of an inbox topic, sorted
 	Transactional    bool                   `protobuf:"varint,23,opt,name=transactional,proto3" json:"transactional,omitempty"`
@@ -1739,9 +1739,9 @@ func (x *Topic) GetFetched() bool {
 	return false
 }
 
-func (x *Topic) GetSurvivesRestart() bool {
+func (x *Topic) GetProduced() bool {
 	if x != nil {
-		return x.SurvivesRestart
+		return x.Produced
 	}
 	return false
 }
@@ -4082,7 +4082,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
 	"\x06author\x18\a \x01(\fR\x06author\x12\x17\n" +
-	"\aby_rule\x18\b \x01(\bR\x06byRule\"\xf3\x06\n" +
+	"\aby_rule\x18\b \x01(\bR\x06byRule\"\xe4\x06\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -4107,8 +4107,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\n" +
 	"expires_at\x18\x0f \x01(\x03R\texpiresAt\x12\x16\n" +
 	"\x06spread\x18\x10 \x03(\rR\x06spread\x12\x18\n" +
-	"\afetched\x18\x14 \x01(\bR\afetched\x12)\n" +
-	"\x10survives_restart\x18! \x01(\bR\x0fsurvivesRestart\x12#\n" +
+	"\afetched\x18\x14 \x01(\bR\afetched\x12\x1a\n" +
+	"\bproduced\x18\" \x01(\bR\bproduced\x12#\n" +
 	"\rqueue_deleted\x18\x15 \x01(\bR\fqueueDeleted\x12\x18\n" +
 	"\afilters\x18\x16 \x03(\tR\afilters\x12$\n" +
 	"\rtransactional\x18\x17 \x01(\bR\rtransactional\x12\x16\n" +

@@ -29,7 +29,7 @@ func (s *Server) exchangeLog(vhost, exchange string) *api.ExchangeLog {
 	}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions
-		info.Retention = definitions.RetentionMillis(t.Config.Cleanup(t.Retention))
+		info.Retention = s.describeRetention(t).Retention
 	}
 	info.OutlivesUser = s.broker.View.Directory().Outlives(l.Owner, l.Tenant)
 	if d := s.broker.View.Directory().OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic); !d.Allowed {

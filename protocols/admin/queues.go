@@ -72,10 +72,11 @@ func getQueue(c *caller, req *api.ObjectPath) (*api.QueueDetails, error) {
 
 	measured := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Backlog: true, Consumers: math.MaxInt32})
 	out := api.QueueDetails{
-		Queue:      c.describeQueue(&measured[0]),
-		Consumers:  []api.Consumer{},
-		Deliveries: []struct{}{},
-		Incoming:   []struct{}{},
+		Queue:            c.describeQueue(&measured[0]),
+		RetentionInForce: c.s.describeRetention(q.Topic),
+		Consumers:        []api.Consumer{},
+		Deliveries:       []struct{}{},
+		Incoming:         []struct{}{},
 	}
 	for _, m := range c.s.status.ConsumersOf(c.ctx, measured)[0] {
 		if !m.Pull {

@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -25,18 +24,12 @@ func getTopicConfig(c *caller, req *api.ObjectPath) ([]api.TopicSetting, error) 
 }
 
 func (s *Server) describeConfig(t *kernel.Topic) (list []api.TopicSetting) {
-	// A queue's arguments and policies can set these two limits even if the topic's config does not.
-	limits := s.broker.View.RetentionLimits(t)
-	effective := map[string]int64{
-		kernel.RetentionMs:    definitions.RetentionMillis(limits),
-		kernel.RetentionBytes: cmp.Or(limits.Bytes, -1),
-	}
-
+	limits := s.broker.View.DescribeRetention(t)
 	for _, setting := range kernel.TopicSettings {
 		name := setting.Name
 		info := api.TopicSetting{Name: name, Value: t.Config.Get(name), Default: setting.Default, Explicit: t.Config.Has(name)}
-		if n, ok := effective[name]; ok && !info.Explicit {
-			info.Value = strconv.FormatInt(n, 10)
+		if limit, ok := limits[name]; ok {
+			info.Value, info.Policy = strconv.FormatInt(limit.Value, 10), limit.Policy
 		}
 		if info.Explicit || !setting.Legacy {
 			list = append(list, info)

@@ -7,7 +7,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -25,11 +24,11 @@ func (c *caller) describeTopic(t *status.Topic) api.Topic {
 		Auto:        t.Auto,
 		Groups:      t.Groups,
 		Replicas:    c.placement(t.Location, t.Stats != nil),
-		Retention:   definitions.RetentionMillis(t.Config.Cleanup(c.s.broker.View.RetentionLimits(t.Topic))),
 		Compacted:   t.Config.Compacts(),
 		Migrating:   t.Migrating(),
 		SharedNames: describeNames(t.Topic),
 	}
+	info.RetentionInForce = c.s.describeRetention(t.Topic)
 	if t.Config.Spreads() {
 		info.Placement = kernel.PlacementSpread
 	}
@@ -43,6 +42,24 @@ func (c *caller) describeTopic(t *status.Topic) api.Topic {
 		}
 	}
 	return info
+}
+
+func (s *Server) describeRetention(t *kernel.Topic) api.RetentionInForce {
+	limits := s.broker.View.DescribeRetention(t)
+	age, size := limits[kernel.RetentionMs], limits[kernel.RetentionBytes]
+	if !t.Config.Deletes() { // cleanup.policy turns both limits off
+		age = kernel.RetentionLimit{Value: -1, Source: kernel.SourceSetting}
+		size = age
+	}
+
+	return api.RetentionInForce{
+		Retention:      kernel.RetainMillis(age.Value).Millis(),
+		AgeSource:      age.Source,
+		AgePolicy:      age.Policy,
+		RetentionBytes: max(size.Value, -1),
+		BytesSource:    size.Source,
+		BytesPolicy:    size.Policy,
+	}
 }
 
 func (c *caller) describePartitions(t *status.Topic) []api.Partition {
@@ -121,14 +138,10 @@ func newTopicSpec(name string, body *api.TopicSettings) (topology.TopicSpec, err
 	if err != nil {
 		return spec, err
 	}
-	if spec.Config, err = spec.Config.With(changes); err != nil {
-		return spec, err
-	}
 
-	topic := kernel.Topic{Retention: retention}
-	topic.Configure(spec.Config)
-	spec.Retention = topic.Retention
-	return spec, nil
+	spec.Config, err = spec.Config.With(changes)
+	spec.Retention = spec.Config.Override(retention)
+	return spec, err
 }
 
 // updateTopic applies valid settings to an existing topic, and makes it permanent. Partitions and placement must
@@ -145,6 +158,15 @@ func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.Topic
 			t.Name)
 	}
 
+	// GET shows the limits in force, which need not be settings. A client that sends them back must not overwrite any.
+	shown, keepsCleanup := c.s.describeRetention(t), body.Compacted != nil && *body.Compacted == t.Config.Compacts()
+	if keepsCleanup && valueOf(body.Retention) == shown.Retention {
+		body.Retention = nil
+	}
+	if keepsCleanup && valueOf(body.RetentionBytes) == shown.RetentionBytes {
+		body.RetentionBytes = nil
+	}
+
 	body.Placement = "" // it matches
 	changes, err := settingChanges(body, t.Config)
 	if err != nil {
@@ -154,13 +176,6 @@ func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.Topic
 		if err := conn.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: changes}); err != nil {
 			return err
 		}
-	}
-
-	// GET shows a topic that is only compacted as unlimited, whatever its retention.ms is. A client that sends that
-	// value back must not overwrite the retention.
-	staysCompacted := t.Config.Compacts() && valueOf(body.Compacted)
-	if staysCompacted && valueOf(body.Retention) == definitions.RetentionMillis(t.Config.Cleanup(t.Retention)) {
-		return conn.UpdateTopic(t.Name, nil)
 	}
 	return conn.UpdateTopic(t.Name, body.Retention)
 }

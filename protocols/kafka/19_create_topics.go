@@ -45,7 +45,7 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 			out.TopicID = t.ID
 			out.NumPartitions = t.Partitions
 			out.ReplicationFactor = int16(len(c.clusterView().partition(t, 0).replicas))
-			for _, s := range topicSettings(c.srv, t) {
+			for _, s := range topicSettings(c.srv, t, c.client.topics.DescribeRetention(t)) {
 				rc := kmsg.NewCreateTopicsResponseTopicConfig()
 				rc.Name = s.name
 				rc.Value = &s.value
@@ -80,8 +80,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		return nil, code, "no leader is available"
 	}
 
-	spec := topology.TopicSpec{Name: name, Retention: kernel.RetainWeek}
-	spec.Partitions, code, text = c.partitionCount(q)
+	partitions, code, text := c.partitionCount(q)
 	if code != 0 {
 		return nil, code, text
 	}
@@ -118,9 +117,9 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		return nil, kerr.InvalidReplicaAssignment.Code, "the assignment names several leaders, but placement=single allows only one"
 	}
 
-	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention, Location: c.client.Home()}
-	t.Configure(config)
-	spec.Retention, spec.Config = t.Retention, t.Config
+	spec := topology.NewTopicSpec(name, partitions, config)
+	t = &kernel.Topic{Name: name, Partitions: partitions, Retention: spec.Retention, Config: config, Log: true}
+	t.Location = c.client.Home()
 	if _, exists := c.client.topics.Topic(name); exists {
 		return nil, kerr.TopicAlreadyExists.Code, fmt.Sprintf("topic '%s' already exists", q.Topic)
 	}

@@ -59,7 +59,7 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 		if code != 0 {
 			return nil, code, "topic does not exist or is not accessible"
 		}
-		return topicSettings(c.srv, t), 0, ""
+		return topicSettings(c.srv, t, c.client.topics.DescribeRetention(t)), 0, ""
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return c.groupSettings(q.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:

@@ -298,6 +298,8 @@ func (c *fakeClient) Topic(name string) (*kernel.Topic, bool) {
 	return t, ok
 }
 
+func (*fakeClient) DescribeRetention(*kernel.Topic) map[string]kernel.RetentionLimit { return nil }
+
 func (c *fakeClient) TopicByID(id kernel.TopicID) (*kernel.Topic, bool) {
 	for _, t := range c.Topics() {
 		if t.ID == id {

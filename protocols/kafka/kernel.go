@@ -126,6 +126,7 @@ type topicFinder interface {
 	Topic(name string) (*kernel.Topic, bool)
 	TopicByID(id kernel.TopicID) (*kernel.Topic, bool)
 	Topics() []*kernel.Topic
+	DescribeRetention(t *kernel.Topic) map[string]kernel.RetentionLimit
 	AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error)
 }
 

@@ -70,8 +70,9 @@ var brokerSynonyms = map[string]string{
 	"unclean.leader.election.enable":          "unclean.leader.election.enable",
 }
 
-// topicSettings returns the effective settings of a topic, sorted by name.
-func topicSettings(srv *Server, t *kernel.Topic) []setting {
+// topicSettings returns the effective settings of a topic, sorted by name. A retention that is not the topic's own
+// setting is reported as its default, so that tools do not write it back.
+func topicSettings(srv *Server, t *kernel.Topic, retention map[string]kernel.RetentionLimit) []setting {
 	out := make([]setting, 0, len(kernel.TopicSettings))
 	for _, def := range kernel.TopicSettings {
 		own, isSet := t.Config[def.Name]
@@ -84,11 +85,14 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 		if def.Name == kernel.MaxMessageBytes {
 			s.value = strconv.Itoa(srv.cfg.MaxBatchBytes)
 		}
+		if limit, ok := retention[def.Name]; ok {
+			own, isSet = strconv.FormatInt(limit.Value, 10), limit.Source == kernel.SourceSetting
+			if !isSet {
+				s.value = own
+			}
+		}
 		if synonym, listed := brokerSynonyms[def.Name]; synonym != "" || !listed {
 			s.inherited = &setting{name: cmp.Or(synonym, "log."+def.Name), value: s.value, source: s.source}
-		}
-		if declared, ok := declaredRetention(t, def.Name); ok {
-			own, isSet = declared, true
 		}
 
 		if isSet {
@@ -102,21 +106,6 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 	return out
 }
 
-// declaredRetention returns the value of retention.ms or retention.bytes if it does not
-// follow from the topic's settings, but from a queue declaration or the HTTP API.
-func declaredRetention(t *kernel.Topic, name string) (string, bool) {
-	if name != kernel.RetentionMs && name != kernel.RetentionBytes {
-		return "", false
-	}
-	configured := kernel.Topic{Retention: kernel.RetainWeek}
-	configured.Configure(t.Config)
-	have, want := t.Retention, configured.Retention
-	if name == kernel.RetentionMs {
-		return retentionText(have), have.Age != want.Age || have.Delete != want.Delete
-	}
-	return strconv.FormatInt(cmp.Or(have.Bytes, -1), 10), have.Bytes != want.Bytes
-}
-
 // maxBatchBytes returns the size limit of a batch that is produced to a topic.
 func (s *Server) maxBatchBytes(config kernel.TopicConfig) int {
 	if config.Has(kernel.MaxMessageBytes) {
@@ -127,19 +116,6 @@ func (s *Server) maxBatchBytes(config kernel.TopicConfig) int {
 
 // batchBytesCeiling caps max.message.bytes at the largest batch that the log stores.
 const batchBytesCeiling = 16 << 20
-
-// retentionText formats r as retention.ms: -1 retains forever and 0 deletes records
-// once they are consumed.
-func retentionText(r kernel.Retention) string {
-	switch {
-	case r.Delete:
-		return "0"
-	case r.Age == 0:
-		return "-1"
-	default:
-		return strconv.FormatInt(r.Age.Milliseconds(), 10)
-	}
-}
 
 // brokerSettings returns the settings of this broker.
 func brokerSettings(c *conn) []setting {
@@ -159,7 +135,7 @@ func brokerSettings(c *conn) []setting {
 		{name: "fetch.max.bytes", value: strconv.Itoa(cfg.MaxFetchBytes), kind: integer},
 		{name: "log.cleanup.policy", value: "delete", kind: list},
 		{name: "log.message.timestamp.type", value: "CreateTime", kind: text},
-		{name: "log.retention.ms", value: retentionText(kernel.RetainWeek), kind: long},
+		{name: "log.retention.ms", value: strconv.FormatInt(kernel.RetainWeek.Millis(), 10), kind: long},
 		{name: "message.max.bytes", value: strconv.Itoa(cfg.MaxBatchBytes), kind: integer},
 		{name: "min.insync.replicas", value: "1", kind: integer},
 		{name: "node.id", value: strconv.Itoa(int(cfg.NodeID)), kind: integer},

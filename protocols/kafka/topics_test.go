@@ -238,7 +238,7 @@ func TestCreateTopics(t *testing.T) {
 			*got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", topology.MaxPartitions) {
 			t.Errorf("%d partitions: %s", c.partitions, *got.ErrorMessage)
 		}
-		if got.ErrorCode == 0 && len(got.Configs) != len(topicSettings(&Server{}, &kernel.Topic{})) {
+		if got.ErrorCode == 0 && len(got.Configs) != len(topicSettings(&Server{}, &kernel.Topic{}, nil)) {
 			t.Errorf("%s: %d settings in the answer", c.name, len(got.Configs))
 		}
 	}

@@ -52,7 +52,7 @@ func (a *app) createQueue() *cobra.Command {
 		})
 
 	f := cmd.Flags()
-	f.BoolVar(&durable, "durable", true, "survive broker restarts")
+	f.BoolVar(&durable, "durable", true, "declare it as durable")
 	f.BoolVar(&autoDelete, "auto-delete", false, "delete the queue when its last consumer leaves")
 	f.StringVar(&kind, "type", "", "queue type: classic, quorum or stream")
 	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as x-message-ttl=1h; may be repeated")
@@ -124,7 +124,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 
 	f := create.Flags()
 	f.StringVar(&kind, "type", "direct", "exchange type, such as direct, fanout, topic or headers")
-	f.BoolVar(&durable, "durable", true, "survive broker restarts")
+	f.BoolVar(&durable, "durable", true, "declare it as durable")
 	f.BoolVar(&autoDelete, "auto-delete", false, "delete the exchange when its last binding is removed")
 	f.BoolVar(&internal, "internal", false, "accept messages only from other exchanges")
 	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as alternate-exchange=rest; may be repeated")

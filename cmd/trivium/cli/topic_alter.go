@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,7 +45,20 @@ func (a *app) alterTopic() *cobra.Command {
 		} else if len(config) == 0 {
 			return usage("give at least one of --partitions, --retention, --placement, --config and --delete-config")
 		}
-		return c.change(api.PutTopicConfig.Call(api.PutTopicConfigRequest{ObjectPath: a.object(args[0]), Body: body}))
+		if err := c.change(api.PutTopicConfig.Call(api.PutTopicConfigRequest{ObjectPath: a.object(args[0]), Body: body})); err != nil {
+			return err
+		}
+
+		var settings []api.TopicSetting
+		if err := c.do(api.GetTopicConfig.Call(a.object(args[0])), &settings); err != nil {
+			warnOfMissingReport(err)
+		}
+		for _, s := range settings {
+			if s.Explicit && s.Policy != "" {
+				printWarning(fmt.Sprintf("policy '%s' overrules the setting %s, so %s is in force", s.Policy, s.Name, s.Value))
+			}
+		}
+		return nil
 	})
 
 	cmd.Example = "  trivium topic alter events --partitions 6 --retention 30d\n  trivium topic alter state --config cleanup.policy=compact"

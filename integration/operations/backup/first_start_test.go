@@ -22,17 +22,18 @@ func definitionsFile(t *testing.T, text string) string {
 	return file
 }
 
-// fillNonDurable declares a non-durable queue with n confirmed messages.
-func fillNonDurable(t *testing.T, b *harness.Broker, queue string, n int) {
+// fillNonDurable declares a non-durable, server-named queue with n confirmed messages, and returns its name.
+func fillNonDurable(t *testing.T, b *harness.Broker, n int) string {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
 	must(t, ch.Confirm(false))
-	_, err := ch.QueueDeclare(queue, false, false, false, false, nil)
+	q, err := ch.QueueDeclare("", false, false, false, false, nil)
 	must(t, err)
 
 	for range n {
-		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{})
+		harness.PublishConfirmed(t, ch, "", q.Name, amqp.Publishing{})
 	}
+	return q.Name
 }
 
 func TestFirstStartAfterARestoreIsNoRestart(t *testing.T) {
@@ -47,13 +48,13 @@ func TestFirstStartAfterARestoreIsNoRestart(t *testing.T) {
 
 	production := harness.StartAlone(t, "--definitions-file", file)
 	production.API().Must(t, "DELETE", "users/former", nil)
-	fillNonDurable(t, production, "invoices", 20)
+	invoices := fillNonDurable(t, production, 20)
 
 	dir := t.TempDir()
 	expectOutput(t, 0, []string{"restore", "--from", backupOf(t, production.HTTP), "--data", dir})
 	drill := harness.StartAlone(t, "--data", dir, "--definitions-file", file)
 
-	wait.Equal(t, "the messages of the non-durable queue", 20, func() int { return queueOf(t, drill, "invoices").Messages })
+	wait.Equal(t, "the messages of the non-durable queue", 20, func() int { return queueOf(t, drill, invoices).Messages })
 	drill.API().Expect(t, http.StatusNotFound, "GET", "users/former", nil)
 
 	// The second start is the restart of a single node, but its import does not start the shovel either.
@@ -61,22 +62,22 @@ func TestFirstStartAfterARestoreIsNoRestart(t *testing.T) {
 	drill.Run()
 
 	drill.API().Must(t, "GET", "users/former", nil)
-	drill.API().Expect(t, http.StatusNotFound, "GET", "queues/%2F/invoices", nil)
+	drill.API().Expect(t, http.StatusNotFound, "GET", "queues/%2F/"+invoices, nil)
 	expectOutput(t, 0, []string{"shovel", "describe", "pull", "--url", "http://" + drill.HTTP}, "stopped")
 }
 
 func TestRestartLogsTheQueuesThatItDeletesWithMessages(t *testing.T) {
 	t.Parallel()
 	b := harness.StartAlone(t)
-	fillNonDurable(t, b, "invoices", 3)
-	fillNonDurable(t, b, "unused", 0)
+	invoices := fillNonDurable(t, b, 3)
+	unused := fillNonDurable(t, b, 0)
 
 	b.Stop()
 	b.Run()
 
 	wait.Contains(t, "the log", "the restart deletes a non-durable queue", b.Output)
-	if log := b.Output(); !strings.Contains(log, "invoices") || strings.Contains(log, "unused") {
-		t.Errorf("log after the restart: got %q, want it to name the queue invoices and not the queue unused", log)
+	if log := b.Output(); !strings.Contains(log, invoices) || strings.Contains(log, unused) {
+		t.Errorf("log after the restart: got %q, want it to name the queue %s and not %s", log, invoices, unused)
 	}
 }
 

@@ -16,7 +16,7 @@ func TestRestart(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 
 	must(t, ch.Confirm(false))
-	for _, q := range []string{"kept", "volatile"} {
+	for _, q := range []string{"kept", "non-durable"} {
 		_, err := ch.QueueDeclare(q, q == "kept", false, false, false, nil)
 		must(t, err)
 		must(t, ch.QueueBind(q, "k", "amq.direct", false, nil))
@@ -45,9 +45,9 @@ func TestRestart(t *testing.T) {
 	}
 
 	b.Run()
-	c, ch := b.DialAMQP(t)
-	if got, want := gone(t, c, "volatile"), !harness.ThroughFollower(); got != want { // a cluster replicates it
-		t.Errorf("the non-durable queue is gone: got %v, want %v", got, want)
+	_, ch = b.DialAMQP(t)
+	if q, err := ch.QueueDeclarePassive("non-durable", false, false, false, false, nil); err != nil || q.Messages != 100 {
+		t.Fatalf("the non-durable queue: got %d messages and error %v, want 100", q.Messages, err)
 	}
 
 	must(t, ch.Confirm(false))
@@ -57,6 +57,30 @@ func TestRestart(t *testing.T) {
 	for i := 5; i <= 100; i++ {
 		if d := harness.Receive(t, deliveries); string(d.Body) != fmt.Sprint(i) {
 			t.Fatalf("%s, want %d", d.Body, i)
+		}
+	}
+}
+
+func TestRestartKeepsANonDurableExchangeWithItsBindingsAndLog(t *testing.T) {
+	ownOnly(t)
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	must(t, ch.ExchangeDeclare("events", "fanout", false, false, false, false, nil))
+	harness.Declare(t, ch, "jobs")
+	must(t, ch.QueueBind("jobs", "", "events", false, nil))
+	b.API().Must(t, "PUT", "exchanges/%2F/events/log", "{}")
+
+	b.Stop()
+	b.Run()
+	_, ch = b.DialAMQP(t)
+	must(t, ch.Confirm(false))
+	for range 5 {
+		confirmed(t, ch, "events", "key", amqp091.Publishing{})
+	}
+
+	for _, name := range []string{"jobs", "events.log"} {
+		if q, err := ch.QueueDeclare(name, true, false, false, false, nil); err != nil || q.Messages != 5 {
+			t.Errorf("%s: got %d messages and error %v, want 5", name, q.Messages, err)
 		}
 	}
 }

@@ -165,7 +165,7 @@ func TestAlterConfigsOfQueue(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte("x")})
 	}
 	must(t, altered(adm.AlterTopicConfigsState(ctx, []kadm.AlterConfig{setConfig("segment.ms", "1")}, queue)))
-	wantConfigs(ctx, t, adm, queue, "map[retention.bytes:1073741824 retention.ms:86400000 segment.ms:1]")
+	wantConfigs(ctx, t, adm, queue, "map[segment.ms:1]")
 
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.ms", "1")}, queue)))
 	_, _, err := ch.Get(queue, true)

@@ -146,7 +146,7 @@ func TestDefaultQueueIsAKafkaTopic(t *testing.T) {
 
 	b.Kill()
 	b.Run()
-	b.API().Expect(t, http.StatusNotFound, http.MethodGet, "queues/%2F/unused", nil)
+	b.API().Expect(t, http.StatusOK, http.MethodGet, "queues/%2F/unused", nil)
 	_, ch = b.DialAMQP(t)
 	if d, _, err := ch.Get("produced", true); err != nil || string(d.Body) != "kept" {
 		t.Fatalf("after a crash: got %q and error %v, want the produced record", d.Body, err)

@@ -43,7 +43,7 @@ type change struct {
 	state    *catalog.State // tx.State with the operations added so far
 	changes  []catalog.Op   // their effects
 	created  []*kernel.Topic
-	unbound  []string // topics with a Kafka group that lose their bindings
+	logs     []func() // called once the change is committed
 	reserved int64    // bytes charged until the command is committed
 	unknown  error    // set if the change depends on a permission that is not known
 }
@@ -85,7 +85,9 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		return ch.reserve()
 	})
 	if err == nil {
-		ch.logUnbound()
+		for _, log := range ch.logs {
+			log()
+		}
 	}
 	return revision, err
 }

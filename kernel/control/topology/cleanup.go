@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -192,34 +193,34 @@ func (s *Service) dropExclusive(ctx context.Context, o orphan) error {
 	})
 }
 
-// DropNonDurable deletes the non-durable exchanges and queues, and logs the queues that had messages. Call it
-// when a single node restarts, before clients connect. A cluster keeps them, because its clients see no restart.
-func (s *Service) DropNonDurable(ctx context.Context) error {
+// DropTemporaryQueues deletes the queues that their clients would have taken with them, and logs those that had messages
+// on disk. Call it when a single node restarts, before clients connect.
+func (s *Service) DropTemporaryQueues(ctx context.Context) error {
 	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
 		return err
 	}
 
-	s.logNonDurableBacklogs()
-	for _, tenant := range s.view.Tenants() {
-		if err := s.dropNonDurableQueuesWithHistory(ctx, tenant); err != nil {
-			return err
-		}
+	counting, cancel := s.changeContext()
+	defer cancel()
 
-		var exchanges []string
-		tenant.Table().Exchanges(func(x kernel.Exchange) {
-			if !x.Durable {
-				exchanges = append(exchanges, x.Name)
+	for _, tenant := range s.view.Tenants() {
+		var queues []shareGroup
+		state := s.view.State()
+		state.TopicsOf(tenant.Name(), func(t *kernel.Topic) {
+			if g, ok := findGroup(state, kernel.QueueAddress(t.Tenant, t.Name)); ok && queueEndsWithRestart(t) {
+				s.logLostBacklog(counting, g)
+				queues = append(queues, g)
 			}
 		})
-		err := updateEach(ctx, s, tenant, exchanges, func(ch *change, name string) {
-			ch.add(catalog.DropExchange{Tenant: tenant.Name(), Name: name})
+
+		err := updateEach(ctx, s, tenant, queues, func(ch *change, g shareGroup) {
+			if g, ok := ch.current(g); ok {
+				ch.dropQueue(g)
+			}
 		})
 		if err == nil {
-			err = s.dropTopics(ctx, tenant, func(s *catalog.State, t *kernel.Topic) bool {
-				return !durable(t) || abandoned(s, t)
-			})
+			err = s.dropTopics(ctx, tenant, func(s *catalog.State, t *kernel.Topic) bool { return t.Volatile() || abandoned(s, t) })
 		}
-
 		if err != nil {
 			return err
 		}
@@ -227,50 +228,25 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 	return nil
 }
 
-// dropNonDurableQueuesWithHistory deletes the non-durable queues whose topics may have to stay for other readers.
-func (s *Service) dropNonDurableQueuesWithHistory(ctx context.Context, tenant *metacache.Tenant) error {
-	var queues []kernel.ShareGroupAddress
-	s.view.State().TopicsOf(tenant.Name(), func(t *kernel.Topic) {
-		if queueEndsWithRestart(t) && keptForReaders(t) {
-			queues = append(queues, kernel.QueueAddress(t.Tenant, t.Name))
-		}
-	})
-
-	return updateEach(ctx, s, tenant, queues, func(ch *change, addr kernel.ShareGroupAddress) {
-		ch.lock(lockTopic, addr.Topic)
-		if g, ok := findGroup(ch.state, addr); ok {
-			ch.dropQueue(g)
-		}
-	})
+// queueEndsWithRestart reports whether a topic on disk has a queue that is exclusive, or that is non-durable and either
+// auto-delete or server-named. The queue of a created topic counts as durable.
+func queueEndsWithRestart(t *kernel.Topic) bool {
+	if t.Queue == nil || t.Volatile() || t.Log {
+		return false
+	}
+	return endsWithClients(t.Queue) || (!t.Queue.Durable && strings.HasPrefix(t.Name, kernel.GeneratedPrefix))
 }
 
-// logNonDurableBacklogs logs each non-durable queue on disk that has messages, or whose messages cannot be counted.
-func (s *Service) logNonDurableBacklogs() {
-	ctx, cancel := s.changeContext()
-	defer cancel()
-
-	state := s.view.State()
-	for _, tenant := range s.view.Tenants() {
-		state.TopicsOf(tenant.Name(), func(t *kernel.Topic) {
-			if !queueEndsWithRestart(t) {
-				return
-			}
-			g, ok := findGroup(state, kernel.QueueAddress(tenant.Name(), t.Name))
-			if !ok {
-				return
-			}
-
-			counts, err := s.count(ctx, g, false)
-			messages := counts.GetReady() + counts.GetHeld()
-			switch {
-			case err != nil:
-				s.cfg.Logger.Warn().Err(err).Str("vhost", tenant.Name()).Str("queue", t.Name).
-					Msg("failed to count the messages of a non-durable queue; the restart deletes it with any that it has")
-			case messages > 0:
-				s.cfg.Logger.Warn().Str("vhost", tenant.Name()).Str("queue", t.Name).Int64("messages", messages).
-					Msg("the restart deletes a non-durable queue with its messages; declare it durable to keep them")
-			}
-		})
+// logLostBacklog logs a queue that a restart deletes, if it has messages or they cannot be counted.
+func (s *Service) logLostBacklog(ctx context.Context, g shareGroup) {
+	counts, err := s.count(ctx, g, false)
+	switch messages := counts.GetReady() + counts.GetHeld(); {
+	case err != nil:
+		s.cfg.Logger.Warn().Err(err).Str("vhost", g.topic.Tenant).Str("queue", g.topic.Name).
+			Msg("failed to count the messages of a non-durable queue; the restart deletes it with any that it has")
+	case messages > 0:
+		s.cfg.Logger.Warn().Str("vhost", g.topic.Tenant).Str("queue", g.topic.Name).Int64("messages", messages).
+			Msg("the restart deletes a non-durable queue with its messages, because it is exclusive, auto-delete or server-named")
 	}
 }
 

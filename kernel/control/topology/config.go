@@ -40,9 +40,13 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 		func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
 			config := t.Config
 			if update.Replace {
+				// An overruled setting is not described as set, so a client that writes the settings back omits it.
+				limits := c.DescribeRetention(t)
 				config = maps.Clone(config)
 				maps.DeleteFunc(config, func(name, _ string) bool {
-					return name != kernel.Placement && name != kernel.ReplicationFactor
+					limit, isLimit := limits[name]
+					isOverruled := isLimit && limit.Source != kernel.SourceSetting
+					return name != kernel.Placement && name != kernel.ReplicationFactor && !isOverruled
 				})
 			}
 
@@ -50,17 +54,18 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 			choosesPlacement := t.DefaultPlacement && slices.ContainsFunc(update.Changes, func(c kernel.ConfigChange) bool {
 				return c.Name == kernel.Placement
 			})
-			if err != nil || (maps.Equal(config, t.Config) && !choosesPlacement) {
-				return nil, err
-			}
-			if err := checkMigratedSettings(t, config); err != nil {
+			if err != nil || (IsTemporary(t) && len(config) == 0) {
 				return nil, err
 			}
 
-			next := withKeptHistory(t) // a configured topic must not vanish with its last subscriber
+			next := c.s.withKeptHistory(t) // a configured topic must not vanish with its last subscriber
 			next.DefaultPlacement = t.DefaultPlacement && !choosesPlacement
-			next.Configure(config)
-			if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
+			c.s.configure(&next, config, update.Changes)
+			if maps.Equal(config, t.Config) && next.Retention == t.Retention && !choosesPlacement {
+				return nil, nil
+			}
+
+			if err := cmp.Or(checkMigratedSettings(t, config), ch.applyPlacement(&next)); err != nil || update.ValidateOnly {
 				return nil, err
 			}
 			return &next, nil
@@ -74,21 +79,15 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 	return c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		next := c.s.asCreated(t)
 		if retentionMs != nil {
-			config, err := t.Config.With([]kernel.ConfigChange{{
-				Name:  kernel.RetentionMs,
-				Value: strconv.FormatInt(*retentionMs, 10),
-			}})
+			changes := []kernel.ConfigChange{{Name: kernel.RetentionMs, Value: strconv.FormatInt(*retentionMs, 10)}}
+			config, err := t.Config.With(changes)
 			if err != nil {
 				return nil, err
 			}
 			if err := checkMigratedSettings(t, config); err != nil {
 				return nil, err
 			}
-
-			// The setting may have this value already, while a queue declaration has extended the age.
-			next.Config = maps.Clone(t.Config)
-			delete(next.Config, kernel.RetentionMs)
-			next.Configure(config)
+			c.s.configure(&next, config, changes)
 		}
 
 		if t.Log && next.Retention == t.Retention && maps.Equal(next.Config, t.Config) {
@@ -103,7 +102,7 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 // checks the change. The permission and the errors are those of AlterConfig.
 func (c *Client) ReplaceSettings(want *kernel.Topic, dryRun bool) error {
 	replace := func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
-		next := withKeptHistory(t)
+		next := c.s.withKeptHistory(t)
 		if want.Log {
 			next = c.s.asCreated(t)
 		}

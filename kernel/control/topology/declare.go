@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -41,9 +41,6 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	}
 
 	q.Arguments = sortedArguments(q.Arguments)
-	if q.Type == kernel.Stream && q.Retention == nil {
-		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
-	}
 	generated := q.Name == ""
 	if generated {
 		q.Name = generateName()
@@ -162,10 +159,9 @@ func (c *Client) declareOwn(ch *change, q *QueueSpec, generated bool) error {
 		return c.adoptTopic(ch, t, q)
 	}
 
-	t = ch.creator(c, q.Name).mark(&kernel.Topic{Name: q.Name, Partitions: 1, Retention: kernel.RetainDay, Queue: c.queue(q)})
-	if q.Retention != nil {
-		t.Retention = *q.Retention
-	} else if endsWithClients(t.Queue) {
+	t = ch.creator(c, q.Name).mark(&kernel.Topic{Name: q.Name, Partitions: 1, Queue: c.queue(q)})
+	t.Retention = metacache.DefaultRetention(t)
+	if t.Retention.Evictable && endsWithClients(t.Queue) {
 		t.Retention = kernel.RetainUsed
 	}
 	return ch.createTopic(t, ownGroup(c.tenant.Name(), q.Name, q.Type))
@@ -254,16 +250,15 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	next.Queue = c.queue(q)
 	next.ExpiresAt = time.Time{}
 	next.Auto = false
-	if t.Auto {
-		next.Retention = policy.LongerRetention(t.Retention, kernel.RetainDay)
-	}
-	if q.Retention != nil {
-		next.Retention = *q.Retention
+	next.Retention = c.s.retentionWithQueue(t, &next)
+	if t.QueueDeleted && c.s.shortens(t, &next) {
+		ch.logs = append(ch.logs, func() {
+			c.s.cfg.Logger.Warn().Str("vhost", t.Tenant).Str("queue", t.Name).
+				Interface("from", t.Retention.Limits()).Interface("to", c.s.retentionInForce(&next).Limits()).
+				Msg("a deleted queue was declared again, which shortens the retention of its earlier history")
+		})
 	}
 
-	if t.KeepsHistory() {
-		next.Retention = policy.LongerRetention(next.Retention, t.Retention)
-	}
 	ch.add(catalog.PutTopic{Topic: next})
 	if g, ok := ch.state.ShareGroup(t.ID, q.Name); ok {
 		ch.claimGroup(*g, q.Type, nil)

@@ -9,7 +9,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -24,7 +23,7 @@ import (
 
 // keptForKafka reports whether a topic must outlive its share groups. It may wait, as hasConsumerGroup does.
 func (s *Service) keptForKafka(ctx context.Context, t *kernel.Topic) bool {
-	return t.KeepsHistory() || len(t.Config) > 0 || s.hasConsumerGroup(ctx, t)
+	return t.KeepsHistory() || t.Produced || len(t.Config) > 0 || s.hasConsumerGroup(ctx, t)
 }
 
 // hasConsumerGroup reports whether a Kafka consumer group reads a topic that was not created as one. It may wait for
@@ -97,7 +96,7 @@ func (ch *change) dropQueue(g shareGroup) {
 	next.Queue = nil
 	next.QueueDeleted = true
 	next.ExpiresAt = time.Time{}
-	next.Retention = ch.retentionWithoutQueue(g, stays)
+	next.Retention = ch.retentionWithoutQueue(g.topic, stays)
 	ch.add(catalog.PutTopic{Topic: next}, catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group})
 	ch.unbindHistory(g.Topic)
 }
@@ -119,37 +118,12 @@ func (ch *change) unbindHistory(id kernel.TopicID) {
 
 	ch.add(ops...)
 	if ch.state.AnyShareGroup(id, metacache.CreatedByKafka) || ch.s.hasConsumerGroup(ch.ctx, t) {
-		ch.unbound = append(ch.unbound, t.Name)
+		ch.logs = append(ch.logs, func() {
+			ch.s.cfg.Logger.Warn().Str("vhost", t.Tenant).Str("topic", t.Name).
+				Msg("deleted a queue with its bindings, so the Kafka groups of its topic get no more messages from exchanges; " +
+					"to feed the topic without a queue, run `trivium topic create` and bind it again")
+		})
 	}
-}
-
-// logUnbound logs the topics whose Kafka groups the committed change has cut off from their exchanges.
-func (ch *change) logUnbound() {
-	for _, name := range ch.unbound {
-		ch.s.cfg.Logger.Warn().Str("vhost", ch.tenant.Name()).Str("topic", name).
-			Msg("deleted a queue with its bindings, so the Kafka groups of its topic get no more messages from exchanges; " +
-				"to feed the topic without a queue, run `trivium topic create` and bind it again")
-	}
-}
-
-// retentionWithoutQueue returns the retention of a topic that outlives its queue g. stays says that the topic also
-// outlives its other share groups.
-func (ch *change) retentionWithoutQueue(g shareGroup, stays bool) kernel.Retention {
-	t := g.topic
-	if (t.KeepsHistory() && !t.Retention.Evictable) || t.Config.Has(kernel.RetentionMs) {
-		return t.Retention
-	}
-
-	r := ch.s.view.RetentionLimits(t) // the queue's policies stop applying
-	r.Dedup = t.Retention.Dedup
-
-	// A queue's retention applies only to settled records, so it can be short. Kafka readers do not keep records from
-	// being deleted, so with that retention they would lose their backlog.
-	kafkaReads := stays || ch.state.AnyShareGroup(t.ID, metacache.CreatedByKafka)
-	if kafkaReads && offeredAsLog(t) && (r.Evictable || r.Delete) {
-		return policy.LongerRetention(r, kernel.RetainWeek)
-	}
-	return r
 }
 
 // dropGroup deletes a share group, and an automatic topic that has no other reader.
@@ -173,7 +147,7 @@ func (ch *change) dropIfUnread(id kernel.TopicID) {
 	}
 	ch.lock(lockTopic, t.Name)
 	if ch.s.keptForKafka(ch.ctx, t) {
-		ch.add(catalog.PutTopic{Topic: withKeptHistory(t)})
+		ch.add(catalog.PutTopic{Topic: ch.s.withKeptHistory(t)})
 		ch.unbindHistory(id)
 	} else {
 		ch.add(catalog.DropTopic{ID: id})

@@ -233,6 +233,10 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 					return
 				}
 
+				if got := topicNamed(t, c, "q").Retention.Age; got != use.age {
+					t.Errorf("retention = %v, want %v", got, use.age)
+				}
+
 				created := use.before != nil
 				if got := c.Tenant().Table().
 					HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: "q", Key: "key"}); got != created {
@@ -247,50 +251,35 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				if inQueue, inLog := ready(b, "q"), brokertest.StoreOf(t, b, topic).Length(topic.ID); inQueue != 1 || inLog != 2 {
 					t.Errorf("got %d messages in the queue and %d in the log, want 1 and 2", inQueue, inLog)
 				}
-				if got := topic.Retention.Age; got != use.age {
-					t.Errorf("retention = %v, want %v", got, use.age)
+				if !created && topic.Retention != kernel.RetainDay {
+					t.Errorf("retention of the redeclared queue = %+v, want %+v", topic.Retention, kernel.RetainDay)
 				}
 			})
 		}
 	}
 }
 
-func TestReadingDoesNotKeepANonDurableQueueAcrossARestart(t *testing.T) {
-	uses := map[string]struct {
-		use                    func(t *testing.T, c *broker.Conn, name string)
-		keepsTopic, keepsQueue bool
-	}{
-		"fetched":   {use: fetchFrom},
-		"committed": {use: commitTo, keepsTopic: true},
-		"produced": {
-			use: func(t *testing.T, c *broker.Conn, name string) {
-				fetchFrom(t, c, name)
-				brokertest.Must(t, c.KeepForProducer(topicNamed(t, c, name)))
-			},
-			keepsTopic: true,
-			keepsQueue: true,
-		},
-	}
-
+func TestReadingDoesNotKeepAServerNamedQueueAcrossARestart(t *testing.T) {
 	dir := t.TempDir()
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
-	for name, tc := range uses {
-		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: name})
-		brokertest.Bind(t, c, "amq.direct", name, "key")
-		tc.use(t, c, name)
-	}
+	fetched := brokertest.DeclareQueue(t, c, topology.QueueSpec{}).Name
+	committed := brokertest.DeclareQueue(t, c, topology.QueueSpec{}).Name
+	brokertest.Bind(t, c, "amq.direct", fetched, "key")
+	brokertest.Bind(t, c, "amq.direct", committed, "key")
+	fetchFrom(t, c, fetched)
+	commitTo(t, c, committed)
 
 	var log warnings
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir, func(c *broker.Config) { c.Logger = zerolog.New(&log) })
 	c = brokertest.Connect(t, b)
 
-	for name, tc := range uses {
+	for _, name := range []string{fetched, committed} {
 		_, hasTopic := c.Topic(name)
 		_, isQueue := b.Status.Queue("/", name)
 		isBound := c.Tenant().Table().HasBinding(kernel.Binding{Exchange: "amq.direct", Queue: name, Key: "key"})
-		got, want := [3]bool{hasTopic, isQueue, isBound}, [3]bool{tc.keepsTopic, tc.keepsQueue, tc.keepsQueue}
+		got, want := [3]bool{hasTopic, isQueue, isBound}, [3]bool{name == committed, false, false}
 		if got != want {
 			t.Errorf("%s: the topic, the queue and the binding exist: got %v, want %v", name, got, want)
 		}

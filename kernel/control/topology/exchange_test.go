@@ -63,9 +63,6 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		brokertest.Close(t, b)
 		b = brokertest.Open(t, dir)
 		c = brokertest.Connect(t, b)
-		if !durable {
-			want = nil
-		}
 
 		if got := there(c, "a", "b", "c", "stays", "other"); !slices.Equal(got, want) {
 			t.Errorf("left after a restart: %v", got)

@@ -14,25 +14,9 @@ import (
 // provisionalTTL is how long a queue created by a publish lasts unless it is declared, bound or read.
 const provisionalTTL = 24 * time.Hour
 
-// durable reports whether a topic is meant to survive a restart. In a cluster, non-durable queues survive a restart
-// too.
+// durable reports whether some client has asked for a topic to be stored, which a non-durable queue alone does not.
 func durable(t *kernel.Topic) bool {
-	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || t.SurvivesRestart || keptForReaders(t))
-}
-
-// queueEndsWithRestart reports whether a topic on disk has a queue that a single node deletes when it restarts. Readers
-// and settings can keep its history, but not the queue and its bindings.
-func queueEndsWithRestart(t *kernel.Topic) bool {
-	return t.Queue != nil && !t.Queue.Durable && !t.Volatile() && !t.Log && !t.SurvivesRestart
-}
-
-// keepAcrossRestarts sets kernel.Topic.SurvivesRestart on a locked topic that needs it.
-func (ch *change) keepAcrossRestarts(t *kernel.Topic) {
-	if queueEndsWithRestart(t) {
-		next := *t
-		next.SurvivesRestart = true
-		ch.add(catalog.PutTopic{Topic: next})
-	}
+	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
 }
 
 // offeredAsLog reports whether a topic may be used as a log, for example by Kafka clients. That includes non-durable
@@ -56,26 +40,25 @@ func IsTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero
 
 // withKeptHistory returns a copy of t with the lifetime and retention that it would have if a Kafka
 // client had created it.
-func withKeptHistory(t *kernel.Topic) kernel.Topic {
+func (s *Service) withKeptHistory(t *kernel.Topic) kernel.Topic {
 	next := *t
 	if IsTemporary(t) {
 		next.Kept = true
 		next.Auto = false
 		next.ExpiresAt = time.Time{}
-		next.Retention = policy.LongerRetention(next.Retention, kernel.RetainWeek)
+		next.Retention = policy.LongerRetention(s.retentionInForce(t), kernel.RetainWeek)
 	}
 	return next
 }
 
 // asCreated returns a copy of t that counts as created as a topic.
 func (s *Service) asCreated(t *kernel.Topic) kernel.Topic {
-	next := withKeptHistory(t)
+	next := s.withKeptHistory(t)
 	next.Log, next.Kept = true, false
 
 	// An operator policy stops applying, which must not delete the history that it has kept.
-	before, after := s.view.RetentionLimits(t), s.view.RetentionLimits(&next)
-	if policy.LongerRetention(after, before) != after {
-		next.Retention = policy.LongerRetention(next.Retention, before)
+	if s.shortens(t, &next) {
+		next.Retention = policy.LongerRetention(next.Retention, s.retentionInForce(t))
 	}
 	return next
 }
@@ -242,41 +225,26 @@ func (c *Client) Provision(name string) error {
 	return err
 }
 
-// KeepForProducer makes a topic outlive its readers and a restart before a Kafka producer writes to it, because a
-// produce response promises that. It commits nothing if the topic is permanent and durable already. The caller checks
-// the permission to write. Errors: those of KeepAsLog.
-func (c *Client) KeepForProducer(t *kernel.Topic) error {
-	switch {
-	case IsTemporary(t):
-		return c.KeepAsLog(t.Name)
-	case queueEndsWithRestart(t) && offeredAsLog(t):
-		return c.change(func(ch *change) error {
-			if current, ok := ch.topic(t.Name); ok && current.ID == t.ID {
-				ch.keepAcrossRestarts(current)
-			}
-			return nil
-		})
+// KeepForProducer protects a topic without a queue before a Kafka producer writes to it: the topic then outlives its
+// readers, and no declaration shortens its retention. Only the first call commits anything. The caller checks the
+// permission to write. Errors: CodeNotFound, CodeAccessRefused.
+func (c *Client) KeepForProducer(to *kernel.Topic) error {
+	if to.Queue != nil || to.Log || to.Produced {
+		return nil
 	}
-	return nil
-}
 
-// KeepAsLog makes a temporary topic permanent before a Kafka producer writes to it. The caller
-// checks the permission to write. Errors: CodeNotFound, CodeAccessRefused.
-func (c *Client) KeepAsLog(name string) error {
 	return c.change(func(ch *change) error {
-		t, ok := ch.topic(name)
+		t, ok := ch.topic(to.Name)
 		if !ok {
-			return NoTopic(name)
+			return NoTopic(to.Name)
 		}
-		if !IsTemporary(t) {
-			return nil
-		}
-		if err := c.Enforce(c.Checker().Keep(t)); err != nil {
+		if err := c.Enforce(c.Checker().Keep(t)); err != nil || t.Queue != nil || t.Log || t.Produced {
 			return err
 		}
 
-		next := withKeptHistory(t)
-		if !t.QueueDeleted { // the producer would have created the topic if it had come first
+		next := c.s.withKeptHistory(t)
+		next.Produced = true
+		if IsTemporary(t) && !t.QueueDeleted { // the producer would have created the topic if it had come first
 			next = c.s.asCreated(t)
 		}
 		ch.add(catalog.PutTopic{Topic: next})

@@ -685,9 +685,9 @@ func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 	}
 }
 
-// TestNonDurableStateEndsWithRestart checks that a standalone node drops what is not durable, also
-// if it was declared on a provisional queue, and the auto-delete exchanges that were bound to it.
-func TestNonDurableStateEndsWithRestart(t *testing.T) {
+// TestTemporaryQueuesEndWithRestart checks that a standalone node drops its temporary queues, also
+// if they were declared on a provisional queue, and the auto-delete exchanges that were bound to them.
+func TestTemporaryQueuesEndWithRestart(t *testing.T) {
 	fs := vfstest.NewMem()
 	b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = fs })
 	c := brokertest.Connect(t, b)
@@ -696,9 +696,9 @@ func TestNonDurableStateEndsWithRestart(t *testing.T) {
 	p.ToExchange("", "adopted", "1")
 	p.ToExchange("", "adopted exclusive", "1")
 	queues := []topology.QueueSpec{
-		{Name: "q"},
+		{Name: "q", AutoDelete: true},
 		{Name: "exclusive", Exclusive: true},
-		{Name: "adopted"},
+		{Name: "adopted", AutoDelete: true},
 		{Name: "adopted exclusive", Exclusive: true, Durable: true},
 	}
 

@@ -44,7 +44,8 @@ func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})
+	none := []kernel.Argument{{Name: "x-retention", Value: int64(0)}}
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log", Durable: true, AutoDelete: true, Arguments: none})
 	consumer, err := c.Join(brokertest.Soon(t), kernel.QueueAddress("/", "log"), kernel.ConsumerOptions{}, brokertest.NewInbox())
 	if err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ type TopicSpec struct {
 	Name       string
 	Partitions int32
 	Retention  kernel.Retention
-	Config     kernel.TopicConfig     // validated, and already reflected in Retention; see kernel.Topic.Configure
+	Config     kernel.TopicConfig     // validated, and already reflected in Retention; see kernel.TopicConfig.Override
 	Migration  *kernel.TopicMigration // nil unless a migration fills the topic
 }
 
@@ -43,9 +43,7 @@ func AcceptSettings(settings map[string]string) (config kernel.TopicConfig, refu
 
 // NewTopicSpec returns the spec of a topic with validated settings, and the retention that they give.
 func NewTopicSpec(name string, partitions int32, config kernel.TopicConfig) TopicSpec {
-	t := kernel.Topic{Retention: kernel.RetainWeek}
-	t.Configure(config)
-	return TopicSpec{Name: name, Partitions: partitions, Retention: t.Retention, Config: config}
+	return TopicSpec{Name: name, Partitions: partitions, Retention: config.Override(kernel.RetainWeek), Config: config}
 }
 
 // topic returns the topic that spec asks for.

@@ -120,7 +120,6 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 		if t, ok = ch.topic(r.Topic); !ok || !offeredAsLog(t) || t.Internal {
 			return NoTopic(r.Topic)
 		}
-		ch.keepAcrossRestarts(t) // a restart must not delete the route with its queue
 
 		routes := c.tenant.Routes()
 		old, exists := routes.Get(r.Name)

@@ -66,7 +66,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 8
+const nodeFileFormat = 9
 
 const (
 	NodeFileName = "node.json"

@@ -38,8 +38,8 @@ func TopicSubject(t *kernel.Topic) policy.Subject {
 		subject.Type = t.Queue.Type
 	}
 
-	// A provisional queue that a reader has made permanent still has the default retention of a queue.
-	wasProvisional := t.Retention.Evictable && !t.Auto && !t.KeepsHistory()
+	// A provisional queue that a reader has made permanent still has the default retention of a queue, or settings.
+	wasProvisional := (t.Retention.Evictable || len(t.Config) > 0) && !t.Auto && !t.KeepsHistory()
 	if t.Queue != nil || !t.ExpiresAt.IsZero() || wasProvisional {
 		subject.Kind = policy.Queue
 	}

@@ -22,48 +22,91 @@ func (v *View) Retention(t *kernel.Topic) kernel.Retention {
 	return r
 }
 
-// RetentionLimits returns a topic's age and size limits, including policies if it is a queue.
+// RetentionLimits returns the age and size limits that are in force for a topic. "Retention" in
+// docs/reference/topics.md gives the precedence.
 func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
-	own, subject := t.Retention, TopicSubject(t)
-	if a := argument(t, queuesettings.DedupWindow); a != nil {
-		ms, _ := a.Value.(int64)
-		own.Dedup = policy.Window(ms)
-	}
-	if subject.Kind != policy.Queue || t.Kind != kernel.Plain || t.CollectsFilter() {
-		return own
+	own := t.Retention
+	if t.Queue != nil {
+		if a := queuesettings.Find(t.Queue.Arguments, queuesettings.DedupWindow); a != nil {
+			ms, _ := a.Value.(int64)
+			own.Dedup = policy.Window(ms)
+		}
 	}
 
-	effective := restrictOperatorRetention(v.policies(t.Tenant).For(subject), t)
+	effective := v.retentionPolicies(t)
 	age, bytes := explicitRetention(t)
 	r := effective.Retention(own, age, bytes)
-	if subject.Type == kernel.Stream {
+	if isStream(t) {
 		r = effective.StreamRetention(r)
 	}
-	if t.KeepsHistory() {
+	if t.Queue != nil && t.OwnsRetention() {
 		return policy.LongerRetention(r, own)
 	}
 	return r
 }
 
-// argument returns an argument of the queue on a topic, or nil.
-func argument(t *kernel.Topic, name string) *kernel.Argument {
-	if t.Queue == nil {
-		return nil
+// DescribeRetention returns the result of RetentionLimits as the values of kernel.RetentionMs and kernel.RetentionBytes,
+// each with its source.
+func (v *View) DescribeRetention(t *kernel.Topic) map[string]kernel.RetentionLimit {
+	r, effective := v.RetentionLimits(t), v.retentionPolicies(t)
+	declared, hasAge, hasSize := queuesettings.DeclaredRetention(t.Queue)
+	describe := func(name string, hasArgument bool, key, streamKey string) kernel.RetentionLimit {
+		value := r.Limits()[name]
+		setter := effective.Setter(value, key)
+		if isStream(t) {
+			setter = effective.Setter(value, key, streamKey)
+		}
+
+		gives := func(other kernel.Retention) bool { return other.Limits()[name] == value }
+		isCreatedWithIt := t.Log && !t.Config.Has(name) && !t.Retention.Evictable && !gives(DefaultRetention(t))
+		switch {
+		case t.Config.Has(name) && gives(t.Config.Override(r)):
+			return kernel.RetentionLimit{Value: t.Config.Int(name), Source: kernel.SourceSetting}
+		case hasArgument && gives(declared):
+			return kernel.RetentionLimit{Value: value, Source: kernel.SourceArgument}
+		case setter != "":
+			return kernel.RetentionLimit{Value: value, Source: kernel.SourcePolicy, Policy: setter}
+		case isCreatedWithIt:
+			return kernel.RetentionLimit{Value: value, Source: kernel.SourceSetting}
+		}
+		return kernel.RetentionLimit{Value: value, Source: kernel.SourceDefault}
 	}
-	return queuesettings.Find(t.Queue.Arguments, name)
+
+	return map[string]kernel.RetentionLimit{
+		kernel.RetentionMs:    describe(kernel.RetentionMs, hasAge, queuesettings.RetentionAge, queuesettings.MaxAge),
+		kernel.RetentionBytes: describe(kernel.RetentionBytes, hasSize, queuesettings.RetentionBytes, queuesettings.MaxLengthBytes),
+	}
 }
+
+// DefaultRetention returns the retention that a log has without settings and policies.
+func DefaultRetention(t *kernel.Topic) kernel.Retention {
+	declared, _, _ := queuesettings.DeclaredRetention(t.Queue)
+	if t.OwnsRetention() {
+		return policy.LongerRetention(declared, kernel.RetainWeek)
+	}
+	return declared
+}
+
+// retentionPolicies returns the policies that can change a topic's retention.
+func (v *View) retentionPolicies(t *kernel.Topic) policy.Effective {
+	subject := TopicSubject(t)
+	if subject.Kind != policy.Queue || t.Kind != kernel.Plain || t.CollectsFilter() {
+		return policy.Effective{}
+	}
+	return restrictOperatorRetention(v.policies(t.Tenant).For(subject), t)
+}
+
+func isStream(t *kernel.Topic) bool { return t.Queue != nil && t.Queue.Type == kernel.Stream }
 
 // explicitRetention reports which limits of a topic its settings or its queue's declaration have chosen.
 func explicitRetention(t *kernel.Topic) (age, bytes bool) {
-	isStream := t.Queue != nil && t.Queue.Type == kernel.Stream
-	age = isStream || argument(t, queuesettings.Retention) != nil || t.Config.Has(kernel.RetentionMs)
-	bytes = isStream || argument(t, queuesettings.RetentionBytes) != nil || t.Config.Has(kernel.RetentionBytes)
-	return age, bytes
+	_, age, bytes = queuesettings.DeclaredRetention(t.Queue)
+	return age || isStream(t) || t.Config.Has(kernel.RetentionMs), bytes || isStream(t) || t.Config.Has(kernel.RetentionBytes)
 }
 
 // restrictOperatorRetention removes the retention keys of the operator policy, unless they replace only the default of
 // the queue on t. Either key would shorten what a user has asked for with the other. So beside a user's size limit, the
-// operator's age applies only if it is above the default.
+// operator's age applies only if it is above the default. A queue without history gets none.
 func restrictOperatorRetention(e policy.Effective, t *kernel.Topic) policy.Effective {
 	age, bytes := explicitRetention(t)
 	_, ageByPolicy := policy.Value(e.Policy, queuesettings.RetentionAge)
@@ -75,7 +118,7 @@ func restrictOperatorRetention(e policy.Effective, t *kernel.Topic) policy.Effec
 	extends := t.Retention.Age > 0 && queuesettings.Milliseconds(ms) > t.Retention.Age
 
 	switch {
-	case t.Log, age, ageByPolicy, hasSizeLimit && !extends:
+	case t.Log, t.Retention.Delete, age, ageByPolicy, hasSizeLimit && !extends:
 		return e.WithoutOperatorKeys(queuesettings.RetentionAge, queuesettings.RetentionBytes)
 	case hasSizeLimit:
 		return e.WithoutOperatorKeys(queuesettings.RetentionBytes)

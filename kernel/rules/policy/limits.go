@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -45,14 +46,15 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 		}
 	}
 
+	before := own
 	if v, ok := e.value(queuesettings.RetentionAge); ok {
-		if ms, _ := v.(int64); ms == 0 {
-			return kernel.Retention{Delete: true, Dedup: own.Dedup}
-		} else if d := queuesettings.Milliseconds(ms); !age || (!own.Delete && (own.Age == 0 || d < own.Age)) {
+		ms, _ := v.(int64)
+		d := queuesettings.Milliseconds(ms)
+		if isShorter := !own.Delete && (own.Age == 0 || d < own.Age); !age || isShorter {
 			if own.Evictable {
 				own.Bytes = 0 // the default size limit must not shorten the requested age
 			}
-			own.Delete = false
+			own.Delete = d == 0
 			own.Age = d
 			own.Evictable = false
 		}
@@ -62,6 +64,14 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 		if n, _ := v.(int64); !bytes || own.Bytes == 0 || n < own.Bytes {
 			own.Bytes, own.Evictable = n, false
 		}
+	}
+
+	// An operator who raises neither limit wants to save space, so the result is still a default.
+	_, ageByPolicy := Value(e.Policy, queuesettings.RetentionAge)
+	_, bytesByPolicy := Value(e.Policy, queuesettings.RetentionBytes)
+	isRaised := own.Age > before.Age || own.Bytes > before.Bytes
+	if before.Evictable && !ageByPolicy && !bytesByPolicy && !isRaised && !own.Delete {
+		own.Bytes, own.Evictable = cmp.Or(own.Bytes, before.Bytes), true
 	}
 	return own
 }
@@ -80,6 +90,24 @@ func (e Effective) StreamRetention(r kernel.Retention) kernel.Retention {
 		}
 	}
 	return r
+}
+
+// Setter returns the name of the policy, or else of the operator policy, that gives one of the keys the value limit.
+// It returns "" if neither does. An age is in milliseconds.
+func (e Effective) Setter(limit int64, keys ...string) string {
+	for _, p := range []*kernel.Policy{e.Policy, e.Operator} {
+		for _, key := range keys {
+			v, _ := Value(p, key)
+			if text, ok := v.(string); ok {
+				age, _ := kernel.ParseAge(text)
+				v = age.Milliseconds()
+			}
+			if v == limit {
+				return p.Name
+			}
+		}
+	}
+	return ""
 }
 
 // Window converts a deduplication window in milliseconds to kernel.Retention.Dedup. A window of 0 turns deduplication

@@ -66,11 +66,6 @@ func (s Subject) UnsuitableKey(p *kernel.Policy) string {
 	return queuesettings.UnsuitableKey(p.Definition, s.Type)
 }
 
-// deliveryKeys act on every share group.
-var deliveryKeys = []string{
-	queuesettings.RetryType, queuesettings.RetryMin, queuesettings.RetryMax, queuesettings.RetryMultiplier, queuesettings.OrderBy,
-}
-
 // Takes reports whether an entry of a definition can have an effect on the subject.
 func (s Subject) Takes(a kernel.Argument) bool {
 	switch s.Kind {
@@ -80,9 +75,9 @@ func (s Subject) Takes(a kernel.Argument) bool {
 		return s.Type != kernel.Stream && queuesettings.Acts(a, s.Type) && !queuesettings.ConfiguresTopic(a.Name)
 	case KafkaGroup:
 		isDeadLetterKey := a.Name == queuesettings.DeadLetterExchange || a.Name == queuesettings.DeadLetterKey
-		return isDeadLetterKey || slices.Contains(deliveryKeys, a.Name)
+		return isDeadLetterKey || queuesettings.ActsOnEveryGroup(a.Name)
 	case MQTTGroup:
-		return slices.Contains(deliveryKeys, a.Name)
+		return queuesettings.ActsOnEveryGroup(a.Name)
 	case Topic:
 		return a.Name == queuesettings.DataGroup
 	}

@@ -17,8 +17,7 @@ type Declaration struct {
 	Durable    bool
 	Exclusive  bool
 	AutoDelete bool
-	Implicit   bool              // see kernel.Queue.Implicit
-	Retention  *kernel.Retention // nil = the default for its durability
+	Implicit   bool // see kernel.Queue.Implicit
 	// Start is where a new additional group begins; the zero value means the end. It gives
 	// CodePrecondition if a subscription already created the group.
 	Start kernel.Position
@@ -38,7 +37,7 @@ const undefinedQueueType = "undefined"
 
 var queueTypes = map[string]kernel.QueueType{"classic": kernel.Classic, "quorum": kernel.Quorum, "stream": kernel.Stream}
 
-// Resolve validates the declaration and sets Type, Retention and Start from its arguments. If an argument is repeated,
+// Resolve validates the declaration and sets Type and Start from its arguments. If an argument is repeated,
 // the first wins. defaultType applies if the declaration names no type. Once Resolve has succeeded, further calls do
 // nothing. Errors: CodePrecondition, with RabbitMQ's texts.
 func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error {
@@ -72,7 +71,6 @@ func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error
 	if a := Find(given, StartOffset); a != nil {
 		d.Start, _ = ParsePosition(a.Value)
 	}
-	d.setRetention()
 	err := d.checkFlags(tenant)
 	d.resolved = err == nil
 	return err
@@ -135,31 +133,30 @@ func (d *Declaration) conflict(s *Setting, v any) string {
 	return ""
 }
 
-// setRetention applies the valid arguments that limit the log. For a stream, x-max-age and x-max-length-bytes take
-// precedence.
-func (d *Declaration) setRetention() {
-	age, size := Find(d.Arguments, Retention), Find(d.Arguments, RetentionBytes)
-	if d.Type == kernel.Stream {
-		age = cmp.Or(Find(d.Arguments, MaxAge), age)
-		size = cmp.Or(Find(d.Arguments, MaxLengthBytes), size)
-	}
-	if age == nil && size == nil {
-		return
-	}
-
-	r := &kernel.Retention{}
-	if age != nil {
-		r.Age, _ = parseRetention(age.Value)
-		r.Delete = r.Age == 0
-	} else if d.Durable && !d.Exclusive && d.Type != kernel.Stream {
+// DeclaredRetention returns the retention that a declaration gives, and which of its limits come from an argument. For
+// a stream, x-max-age and x-max-length-bytes take precedence. A nil q stands for a queue without arguments.
+func DeclaredRetention(q *kernel.Queue) (r kernel.Retention, hasAge, hasSize bool) {
+	q = cmp.Or(q, &kernel.Queue{})
+	age, size := Find(q.Arguments, Retention), Find(q.Arguments, RetentionBytes)
+	switch {
+	case q.Type == kernel.Stream: // unlimited by default, as in RabbitMQ
+		age = cmp.Or(Find(q.Arguments, MaxAge), age)
+		size = cmp.Or(Find(q.Arguments, MaxLengthBytes), size)
+	case age == nil && size == nil:
+		r = kernel.RetainDay
+	case q.Durable && !q.Exclusive:
 		r.Age = kernel.RetainDay.Age
 	}
 
+	if age != nil {
+		r.Age, _ = parseRetention(age.Value)
+		r.Delete = r.Age == 0
+	}
 	if size != nil {
 		n, _ := size.Value.(int64)
-		r.Bytes = max(n, 1) // 0 would mean unlimited
+		r.Bytes = max(n, kernel.RetainNoBytes)
 	}
-	d.Retention = r
+	return r, age != nil, size != nil
 }
 
 // checkFlags rejects the queue flags that RabbitMQ does not allow on quorum queues and

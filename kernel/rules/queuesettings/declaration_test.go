@@ -16,7 +16,8 @@ func TestResolveSetsTypeAndRetention(t *testing.T) {
 	if err := d.Resolve("/", kernel.Quorum); err != nil {
 		t.Fatal(err)
 	}
-	if d.Type != kernel.Quorum || d.Retention == nil || d.Retention.Age.Milliseconds() != 5000 {
+	r, _, _ := DeclaredRetention(&kernel.Queue{Arguments: d.Arguments})
+	if d.Type != kernel.Quorum || r.Millis() != 5000 {
 		t.Errorf("declaration = %+v, want a quorum queue with 5 s retention", d)
 	}
 
@@ -53,7 +54,7 @@ func TestDeduplicationWindowIsMilliseconds(t *testing.T) {
 		spec := Declaration{Name: tc.name, Durable: true, Arguments: define("x-deduplication-window", tc.v)}
 		err := spec.Resolve("/", kernel.Classic)
 		if tc.want == "" {
-			if err != nil || len(spec.Arguments) != 1 || spec.Retention != nil {
+			if err != nil || len(spec.Arguments) != 1 {
 				t.Errorf("window %v: error %v, spec %+v; want one stored argument", tc.v, err, spec)
 			}
 			continue

@@ -72,6 +72,14 @@ func ConfiguresTopic(key string) bool {
 	return s != nil && (s.is(ofLog) || key == DataGroup)
 }
 
+// IsExtension reports whether a policy key is one that RabbitMQ rejects.
+func IsExtension(key string) bool { return byPolicyKey[key] != nil && byPolicyKey[key].is(extension) }
+
+// ActsOnEveryGroup reports whether a policy key also acts on the share groups of MQTT and Kafka clients.
+func ActsOnEveryGroup(key string) bool {
+	return byPolicyKey[key] != nil && byPolicyKey[key].Kafka != nil
+}
+
 // accepts reports whether queues of a type take a value of the setting from a policy.
 func (s *Setting) accepts(v any, t kernel.QueueType) bool {
 	deadLettersRefused := s.Name == Overflow && v == overflowModes[kernel.RejectPublishDeadLetter]

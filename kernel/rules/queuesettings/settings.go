@@ -50,7 +50,7 @@ const ArgumentPrefix = "x-"
 type Setting struct {
 	Name string
 	Type Type
-	// Kafka is set if Kafka's share groups have the setting.
+	// Kafka is set if Kafka's share groups have the setting. Its policy key then acts on every share group.
 	Kafka *KafkaConfig
 
 	queues    []kernel.QueueType // the types that accept the argument; nil means all

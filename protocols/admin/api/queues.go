@@ -177,6 +177,7 @@ type Retry struct {
 // QueueDetails is the response of GET /api/queues/{vhost}/{name}.
 type QueueDetails struct {
 	Queue
+	RetentionInForce
 	Owner      *ConnectionRef `json:"owner_pid_details,omitempty"`
 	Consumers  []Consumer     `json:"consumer_details"`
 	Deliveries []struct{}     `json:"deliveries"`

@@ -143,16 +143,24 @@ type Topic struct {
 	Queue      bool   `json:"queue"` // declared as a queue
 	Auto       bool   `json:"auto"`  // deleted with its last consumer
 	Groups     int    `json:"groups"`
-	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
-	// acknowledged.
-	Retention int64 `json:"retention_ms"`
-	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
+	RetentionInForce
+	Compacted bool `json:"compacted"` // cleanup.policy includes compact
 	// Placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
 	Placement string `json:"placement,omitempty"`
 	Migrating bool   `json:"migrating,omitempty"` // a read-only copy of a Kafka topic
 	SharedNames
 	Replicas
 	*TopicStats // nil while the state is down
+}
+
+// RetentionInForce has the limits of a topic's history, each with its source: default, argument, setting or policy.
+type RetentionInForce struct {
+	Retention      int64  `json:"retention_ms"` // -1 is unlimited; 0 deletes messages once they are acknowledged
+	AgeSource      string `json:"retention_ms_source"`
+	AgePolicy      string `json:"retention_ms_policy,omitempty"` // the policy or operator policy that is the source
+	RetentionBytes int64  `json:"retention_bytes"`               // for each partition; -1 is unlimited
+	BytesSource    string `json:"retention_bytes_source"`
+	BytesPolicy    string `json:"retention_bytes_policy,omitempty"`
 }
 
 // TopicStats holds the fields that a topic's leader provides.
@@ -205,6 +213,7 @@ type TopicSetting struct {
 	Value    string `json:"value"`
 	Default  string `json:"default"`
 	Explicit bool   `json:"explicit"`
+	Policy   string `json:"policy,omitempty"` // the policy that gives the value, even if the setting is explicit
 }
 
 // BehindReader is a reader that has not read all settled records. A Kafka group that the user may not see

@@ -330,7 +330,7 @@ policies:
 
 	defer b.View.Watch(func(_, after *catalog.State, changes []catalog.Op) {
 		topic, g := metacache.Lookup(after, kernel.QueueAddress("/", "orders"))
-		age, limits := RetentionMillis(b.View.Retention(topic)), b.View.Limits(topic, g)
+		age, limits := b.View.Retention(topic).Millis(), b.View.Limits(topic, g)
 		if age != 2592000000 || (limits != nil && limits.MaxLength == 10) {
 			t.Errorf("after %+v: got the retention %d and the limits %+v, want 30 days and no length of 10", changes, age, limits)
 		}

@@ -239,17 +239,11 @@ func (e *exporter) quotas(add func(any)) {
 	})
 }
 
-// ownPolicyKeys are the policy keys that RabbitMQ rejects. A policy with one of them is exported twice: without
-// those keys for RabbitMQ, and in full as one of the trivium_policies.
-var ownPolicyKeys = []string{
-	queuesettings.RetentionAge, queuesettings.RetentionBytes, queuesettings.DedupWindow, queuesettings.OrderBy, queuesettings.DataGroup,
-	queuesettings.RetryType, queuesettings.RetryMin, queuesettings.RetryMax, queuesettings.RetryMultiplier,
-}
-
-// portable returns a copy of the settings whose definition is not nil and has no ownPolicyKeys.
+// portable returns a copy of the settings whose definition is not nil and has no keys that RabbitMQ rejects. A policy
+// with such keys is exported twice: without them for RabbitMQ, and in full as one of the trivium_policies.
 func (s *PolicySettings) portable() PolicySettings {
 	definition := maps.Clone(*cmp.Or(s.Definition, &fieldtable.Object{}))
-	maps.DeleteFunc(definition, func(key string, _ any) bool { return slices.Contains(ownPolicyKeys, key) })
+	maps.DeleteFunc(definition, func(key string, _ any) bool { return queuesettings.IsExtension(key) })
 	return PolicySettings{s.Pattern, s.ApplyTo, &definition, s.Priority}
 }
 
@@ -306,17 +300,6 @@ func (e *exporter) parameters(add func(any)) {
 	}
 }
 
-// RetentionMillis returns the retention_ms of a topic, which is -1 without a limit.
-func RetentionMillis(r kernel.Retention) int64 {
-	switch {
-	case r.Delete:
-		return 0
-	case r.Age > 0:
-		return r.Age.Milliseconds()
-	}
-	return -1
-}
-
 // isExportedTopic reports whether a log is a created topic, or has settings and no declared queue that could hold them.
 // The history that a deleted queue has left is not exported, because a created topic would receive messages again.
 func (e *exporter) isExportedTopic(t *kernel.Topic) bool {
@@ -340,7 +323,7 @@ func (e *exporter) topics(add func(any)) {
 }
 
 func describeTopic(t *kernel.Topic) Topic {
-	v := Topic{Name: t.Name, Partitions: Int(t.Partitions), Retention: new(RetentionMillis(t.Retention)), Config: settingsOf(t, false)}
+	v := Topic{Name: t.Name, Partitions: Int(t.Partitions), Retention: new(t.Retention.Millis()), Config: settingsOf(t, false)}
 	if t.Retention.Bytes > 0 {
 		v.RetentionBytes = new(t.Retention.Bytes)
 	}

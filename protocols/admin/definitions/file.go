@@ -230,7 +230,7 @@ type Topic struct {
 	Name           string `json:"name"`
 	VHost          string `json:"vhost,omitempty"`
 	Partitions     Int    `json:"partitions"`
-	Retention      *int64 `json:"retention_ms"` // -1 without a limit; see RetentionMillis
+	Retention      *int64 `json:"retention_ms"` // -1 without a limit; see kernel.Retention.Millis
 	RetentionBytes *int64 `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
 	Config TopicConfig `json:"config,omitempty"`

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
@@ -30,39 +30,6 @@ type logChange struct {
 // retentionFields has the field of a topic for each setting of the retention.
 var retentionFields = map[string]string{kernel.RetentionMs: "retention_ms", kernel.RetentionBytes: "retention_bytes"}
 
-// retentionSettings returns a retention as the values of its settings.
-func retentionSettings(r kernel.Retention) TopicConfig {
-	return TopicConfig{
-		kernel.RetentionMs:    strconv.FormatInt(RetentionMillis(r), 10),
-		kernel.RetentionBytes: strconv.FormatInt(cmp.Or(r.Bytes, -1), 10),
-	}
-}
-
-// configured returns the retention that some settings make of a default.
-func configured(base kernel.Retention, config kernel.TopicConfig) kernel.Retention {
-	t := kernel.Topic{Retention: base}
-	t.Configure(config)
-	return t.Retention
-}
-
-// defaultRetention returns the retention that a log has without settings.
-func defaultRetention(t *kernel.Topic) kernel.Retention {
-	var spec topology.QueueSpec
-	if q := t.Queue; q != nil {
-		spec = topology.QueueSpec{Name: t.Name, Type: q.Type, Durable: q.Durable, Arguments: q.Arguments}
-		_ = spec.Resolve(t.Tenant, q.Type) // an invalid queue is never declared
-	}
-
-	declared := cmp.Or(spec.Retention, &kernel.RetainDay)
-	if spec.Type == kernel.Stream {
-		declared = cmp.Or(spec.Retention, &kernel.Retention{})
-	}
-	if t.KeepsHistory() {
-		return policy.LongerRetention(*declared, kernel.RetainWeek)
-	}
-	return *declared
-}
-
 // settingsOf returns a copy of a log's settings, with the actual retention if a queue's declaration has extended that.
 // withFields also adds a retention that the topic was created with.
 func settingsOf(t *kernel.Topic, withFields bool) TopicConfig {
@@ -70,10 +37,10 @@ func settingsOf(t *kernel.Topic, withFields bool) TopicConfig {
 	maps.Copy(settings, t.Config)
 	withFields = withFields && t.Log && !t.Retention.Evictable
 
-	expected := retentionSettings(configured(defaultRetention(t), t.Config))
-	for name, value := range retentionSettings(t.Retention) {
+	expected := t.Config.Override(metacache.DefaultRetention(t)).Limits()
+	for name, value := range t.Retention.Limits() {
 		if value != expected[name] && (withFields || t.Config.Has(name)) {
-			settings[name] = value
+			settings[name] = strconv.FormatInt(value, 10)
 		}
 	}
 	return settings
@@ -155,7 +122,7 @@ func (c *Changes) compareQueueLog(l *logChange, given TopicConfig) ([]Difference
 	list, err := c.configure(l, "topic_config", have, given)
 	for name := range retentionFields {
 		if have[name] != l.given[name] || l.stored.Queue == nil {
-			l.next.Retention = configured(defaultRetention(&l.next), l.given)
+			l.next.Retention = l.given.Override(metacache.DefaultRetention(&l.next))
 		}
 	}
 	return list, err
@@ -177,15 +144,15 @@ func (c *Changes) compareTopic(l *logChange, v *Topic) ([]Difference, error) {
 	l.given, _ = l.given.With(inFields.changes()) // the values are valid
 
 	l.next.Log = true
-	base := defaultRetention(&l.next)
+	base := metacache.DefaultRetention(&l.next)
 	if c.options.KeepOmitted {
 		base = l.next.Retention
 	}
-	l.next.Retention = configured(base, l.given)
+	l.next.Retention = l.given.Override(base)
 	l.next.Partitions = cmp.Or(v.Partitions, Int(l.next.Partitions)).Int32()
 
-	for name, value := range retentionSettings(configured(base, l.next.Config)) {
-		if v.Config[name] != "" && value != retentionSettings(l.next.Retention)[name] {
+	for name, value := range l.next.Config.Override(base).Limits() {
+		if v.Config[name] != "" && value != l.next.Retention.Limits()[name] {
 			return nil, fmt.Errorf("%s contradicts the setting %s; give one of them", retentionFields[name], name)
 		}
 	}

@@ -508,7 +508,7 @@ func (p *Plan) addTopic(t *Topic) error {
 	if err == nil {
 		err = p.addDestination(t.VHost, t.Name)
 	}
-	if err == nil && t.Retention != nil && max(*t.Retention, -1) != RetentionMillis(spec.Retention) {
+	if err == nil && t.Retention != nil && max(*t.Retention, -1) != spec.Retention.Millis() {
 		p.warn("topic", t.VHost, t.Name, "retention_ms has no effect, because the setting retention.ms is given too")
 	}
 	if err == nil {
@@ -535,7 +535,7 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 		return spec, err
 	}
 
-	spec.Retention, spec.Config = configured(spec.Retention, config), config
+	spec.Retention, spec.Config = config.Override(spec.Retention), config
 	return spec, kernel.CheckNewTopicName(t.Name)
 }
 

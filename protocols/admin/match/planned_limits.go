@@ -165,15 +165,7 @@ func lowers[T ~int64](old, next T) bool { return next >= 0 && (old < 0 || next <
 
 // Shortens reports whether the retention next has a lower limit of age or size than old.
 func Shortens(old, next kernel.Retention) bool {
-	return lowers(ageOf(old), ageOf(next)) || (!old.Delete && lowers(cmp.Or(old.Bytes, -1), cmp.Or(next.Bytes, -1)))
-}
-
-// ageOf returns the retention.ms of a retention.
-func ageOf(r kernel.Retention) int64 {
-	if r.Delete {
-		return 0
-	}
-	return cmp.Or(r.Age.Milliseconds(), -1)
+	return lowers(old.Millis(), next.Millis()) || (!old.Delete && lowers(cmp.Or(old.Bytes, -1), cmp.Or(next.Bytes, -1)))
 }
 
 // Retention returns the effective retention of a topic under the planned policies.
@@ -190,7 +182,7 @@ func (p *Planned) ShortenedSettings(t, next *kernel.Topic) map[string]string {
 	}
 
 	now, unchanged, planned := p.now.RetentionLimits(t), p.after.RetentionLimits(t), p.after.Retention(next)
-	compare(kernel.RetentionMs, ageOf(now), ageOf(unchanged), ageOf(planned))
+	compare(kernel.RetentionMs, now.Millis(), unchanged.Millis(), planned.Millis())
 	if t.Config.Has(kernel.RetentionBytes) || (planned.Bytes > 0 && p.stored.Exceeds(t, planned.Bytes)) {
 		compare(kernel.RetentionBytes, cmp.Or(now.Bytes, -1), cmp.Or(unchanged.Bytes, -1), cmp.Or(planned.Bytes, -1))
 	}

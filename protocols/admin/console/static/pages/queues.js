@@ -195,7 +195,7 @@ export function QueueFeatures({ queue }) {
   return html`
     <span class="badges">
       <${Badge}>${queue.name.startsWith("$share/") ? "share group" : queue.type}<//>
-      ${!queue.durable && html`<${Badge} tone="warn" title="Messages may not survive a restart">transient<//>`}
+      ${!queue.durable && html`<${Badge} tone="warn" title="Declared as non-durable">transient<//>`}
       ${queue.exclusive && html`<${Badge}>exclusive<//>`}
       ${queue.auto_delete && html`<${Badge}>auto-delete<//>`}
       <${DeliveryBadges} queue=${queue} />
