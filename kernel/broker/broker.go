@@ -343,6 +343,7 @@ func (b *Broker) createControlServices(router *rpc.Router) {
 	})
 
 	b.Topology = topology.New(topology.Config{
+		Closed:               b.hasClosed,
 		Controller:           b.Controller,
 		View:                 b.View,
 		Groups:               b.Groups,

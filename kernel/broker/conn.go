@@ -29,6 +29,7 @@ type Conn struct {
 	onOutage  atomic.Pointer[func(reason error)]
 	ended     func(reason error) // may be nil
 	endOnce   sync.Once
+	ending    atomic.Bool // askToEnd or Close was called
 
 	mu       sync.Mutex
 	closed   bool
@@ -114,11 +115,20 @@ func (c *Conn) Broker() *Broker { return c.b }
 
 // askToEnd tells the adapter, once, that the node wants the connection closed.
 func (c *Conn) askToEnd(reason error) {
+	c.ending.Store(true)
 	c.endOnce.Do(func() {
 		if c.ended != nil {
 			c.ended(reason)
 		}
 	})
+}
+
+// hasClosed implements topology.Config.Closed.
+func (b *Broker) hasClosed(id kernel.ConnectionID) bool {
+	if c := b.clients.find(id); c != nil {
+		return c.ending.Load()
+	}
+	return id.Process() == b.Controller.Process()
 }
 
 // Revoke applies a change of permissions. It ends the consumers that may no longer read, except
@@ -239,6 +249,7 @@ func (c *Conn) AttachSession(
 // Close detaches the session, requeues unacked deliveries and deletes exclusive queues. It is
 // idempotent, and every call waits for completion.
 func (c *Conn) Close() {
+	c.ending.Store(true)
 	c.mu.Lock()
 	again, sessions := c.closed, c.sessions
 	c.closed = true

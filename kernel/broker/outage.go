@@ -10,7 +10,7 @@ import (
 
 // A node without a majority of the catalog cannot tell whether it is cut off or the whole cluster is down. At first its
 // clients wait, because most outages are failovers. In a long outage the node releases them, so that they can try
-// another node, and refuses logins without a wait. If the other nodes have declared it lost meanwhile, it learns that
+// another node, and ends logins without a wait. If the other nodes have declared it lost meanwhile, it learns that
 // only when it reaches them again, and then closes the remaining connections.
 
 // longOutage is how long a node must have been unavailable before it releases its clients. A request waits as long.
@@ -86,10 +86,4 @@ func (c *Conn) WatchOutage(fn func(reason error)) {
 	if c.b.inLongOutage() {
 		fn(errNoLease)
 	}
-}
-
-// CancelConsumers ends the consumers of a connection that stays open in a long outage. It does not block. Only the
-// function of WatchOutage may call it.
-func (c *Conn) CancelConsumers(reason error) {
-	c.b.workers.Go(func() { c.consumers.Cancel(reason) })
 }

@@ -47,13 +47,9 @@ func (c *conn) watchAlarms() {
 		c.gate.AlarmsChanged()
 	})
 
-	client := c.client
-	client.alarms.WatchOutage(func(reason error) {
-		switch {
-		case !c.gate.MustStayOpen():
+	c.client.alarms.WatchOutage(func(reason error) {
+		if !c.gate.MustStayOpen() {
 			c.onKernelClose(reason)
-		case c.supportsCancel: // without that capability, the client would never learn that its consumers have ended
-			client.consumers.CancelConsumers(reason)
 		}
 	})
 }

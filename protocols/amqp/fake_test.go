@@ -139,8 +139,6 @@ func (l *fakeClient) Alarms() *alarm.Snapshot {
 
 func (*fakeClient) WatchOutage(func(error)) {}
 
-func (*fakeClient) CancelConsumers(error) {}
-
 func (l *fakeClient) WatchAlarms(fn func()) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()

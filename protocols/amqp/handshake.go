@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
-	"github.com/trivium-mq/trivium/protocols/flow"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -50,17 +50,27 @@ func (c *conn) handshake() error {
 	// One deadline covers the whole handshake, so that a client cannot extend it by sending slowly.
 	c.in.SetDeadline(c.openBy)
 
-	ready, cancel := context.WithDeadline(c.login, c.openBy)
-	defer cancel()
-	c.ready = ready
-
 	if err := c.protocolHeader(); err != nil {
 		return err
 	}
 
+	// The Java client takes any failure between connection.start and connection.tune for a wrong password. So the wait
+	// for the node comes first, and does not use up the client's time.
+	left := time.Until(c.openBy)
+	mechanisms, err := c.mechanisms()
+	if err != nil {
+		return c.leaveUnanswered(err)
+	}
+	c.openBy = time.Now().Add(left)
+	c.in.SetDeadline(c.openBy)
+
+	ready, cancel := context.WithDeadline(c.login, c.openBy)
+	defer cancel()
+	c.ready = ready
+
 	c.send(0, &wire.ConnectionStart{
 		VersionMinor: 9,
-		Mechanisms:   c.mechanisms(),
+		Mechanisms:   mechanisms,
 		Locales:      "en_US",
 		ServerProperties: wire.Table{
 			{Name: "capabilities", Value: capabilities},
@@ -249,6 +259,9 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	c.vhost = m.VirtualHost
 
 	l, err := c.srv.backend.Connect(id, c.info(), c.onKernelClose)
+	if login.Undecided(err) {
+		return c.leaveUnanswered(err)
+	}
 	if err != nil {
 		return openException(id, err)
 	}
@@ -269,11 +282,8 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 // openException translates the kernel's refusal of connection.open.
 func openException(id kernel.Identity, cause error) *exception {
 	e := &exception{code: wire.NotAllowed, text: cause.Error(), id: wire.IDConnectionOpen, cause: cause}
-	switch {
-	case kernel.CodeOf(cause) == kernel.CodeAccessRefused:
+	if kernel.CodeOf(cause) == kernel.CodeAccessRefused {
 		e.text = sprintf("access to vhost '%s' refused for user '%s'", id.Tenant, id.User)
-	case isUnavailable(cause):
-		e.code = wire.InternalError
 	}
 	return e
 }
@@ -287,18 +297,21 @@ const (
 )
 
 // mechanisms returns the space-separated SASL mechanisms offered to the client. It first waits for the
-// node to become ready, for at most the handshake timeout.
-func (c *conn) mechanisms() string {
+// node to become ready, for at most the handshake timeout, and returns the reason if it does not.
+func (c *conn) mechanisms() (string, error) {
 	list := []string{mechanismPlain, mechanismAMQPlain}
 	if _, ok := listener.PeerUser(c.nc); ok {
 		list = append(list, mechanismExternal)
 	}
-	if _, err := c.srv.backend.Anonymous(c.ready, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
+
+	ctx, cancel := context.WithDeadline(c.login, c.openBy)
+	defer cancel()
+	if _, err := c.srv.backend.Anonymous(ctx, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)
-	} else if isUnavailable(err) { // the handshake deadline has passed; allow time to report the error
-		c.in.SetDeadline(time.Now().Add(flow.CloseTimeout))
+	} else if kernel.CodeOf(err) != kernel.CodeAccessRefused {
+		return "", err
 	}
-	return strings.Join(list, " ")
+	return strings.Join(list, " "), nil
 }
 
 // logIn authenticates the client. It may block for seconds.
@@ -360,9 +373,7 @@ func (c *conn) checkPassword(user, password string) (kernel.Identity, error) {
 	left := time.Until(c.openBy)
 	ctx := auth.WithAbandoned(c.login, func() bool { return listener.Abandoned(c.nc, 0) })
 	id, err := c.srv.backend.Authenticate(ctx, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
-	if left > 0 { // otherwise conn.mechanisms has allowed time to report the error
-		c.in.SetDeadline(time.Now().Add(left))
-	}
+	c.in.SetDeadline(time.Now().Add(left))
 	return id, err
 }
 
@@ -393,18 +404,23 @@ func parseAMQPlain(response []byte) (user, password string, ok bool) {
 	return user, password, okUser && okPassword
 }
 
-// isUnavailable reports whether err means that the broker could not decide on a login. Such an error must not be
-// reported as 403, because client libraries do not retry after a 403.
-func isUnavailable(err error) bool {
-	return kernel.UnavailableOrUnknown(err) || errors.Is(err, context.DeadlineExceeded)
+// leaveUnanswered records why the node cannot decide on a login, and returns the error that only closes the socket.
+func (c *conn) leaveUnanswered(cause error) error {
+	c.events.attempt.Refuse(c.who(), cause.Error(), cause)
+	c.logRefused(cause.Error())
+	return errSilent
 }
 
 // loginRefused answers a failed login. Clients with the authentication_failure_close
 // capability get connection.close. Others are disconnected after a delay that slows
 // down password guessing.
 func (c *conn) loginRefused(mechanism string, err error) error {
+	if login.Undecided(err) {
+		return c.leaveUnanswered(err)
+	}
+
 	c.events.attempt.Refuse(c.who(), err.Error(), err)
-	if isUnavailable(err) || kernel.CodeOf(err) == kernel.CodeLimit {
+	if kernel.CodeOf(err) == kernel.CodeLimit {
 		return exceptionf(wire.InternalError, "authentication is temporarily unavailable, try again")
 	}
 	if c.supportsAuthClose {

@@ -247,7 +247,6 @@ type consumerSource interface {
 		opt kernel.ConsumerOptions,
 		to kernel.Receiver,
 	) (kernelConsumer, error)
-	CancelConsumers(reason error)
 }
 
 // replyRouter serves direct reply-to.

@@ -16,7 +16,7 @@ func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) error {
 		defer cancel()
 		if err := c.client.Renew(ctx, auth.Credentials{Token: m.NewSecret, Remote: c.nc.RemoteAddr()}); err != nil {
 			login.RefuseRenewal(c.srv.backend, &c.out.Tap, c.nc.RemoteAddr(), c.who(), err)
-			if isUnavailable(err) {
+			if login.Undecided(err) {
 				return &exception{
 					code: wire.InternalError,
 					text: "authentication is temporarily unavailable, try again",

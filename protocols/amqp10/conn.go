@@ -347,11 +347,9 @@ func (c *conn) onKernelClose(reason error) {
 
 // onLongOutage is the function of broker.Conn.WatchOutage.
 func (c *conn) onLongOutage(reason error) {
-	if c.gate.MustStayOpen() {
-		c.client.CancelConsumers(errorf(condDetachForced, "%v", reason))
-		return
+	if !c.gate.MustStayOpen() {
+		c.onKernelClose(reason)
 	}
-	c.onKernelClose(reason)
 }
 
 // record adds a client event. After the handshake it may be called from any goroutine.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/login"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
@@ -40,13 +41,19 @@ const (
 
 // handshake runs the protocol from the first header to the open frame. As in RabbitMQ, SASL is compulsory.
 func (c *conn) handshake() error {
+	attempt := login.Begin(c.srv.cfg.Broker, &c.out.Tap, c.nc.RemoteAddr())
+	offered, err := c.mechanisms()
+	if err != nil {
+		attempt.Refuse(c.who, err.Error(), err)
+		return err
+	}
+
 	c.in.SetDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
 	if err := c.exchangeHeaders(wire.HeaderSASL); err != nil {
 		return err
 	}
 
-	attempt := login.Begin(c.srv.cfg.Broker, &c.out.Tap, c.nc.RemoteAddr())
-	id, mechanism, err := c.logIn(&attempt)
+	id, mechanism, err := c.logIn(&attempt, offered)
 	if err != nil {
 		return err
 	}
@@ -93,9 +100,10 @@ func (c *conn) handshake() error {
 //
 // RabbitMQ sends no close frame and only closes the socket. Its Python client takes any close frame as a reason to
 // connect again, and would retry for ever. That client works only with a server whose product name is RabbitMQ, so
-// refuseOpen sends nothing if Config.Product has that value.
+// refuseOpen sends nothing if Config.Product has that value. Nor does it for a passing state; see login.Undecided.
 func (c *conn) refuseOpen(reason error) {
-	if c.srv.cfg.Product != "RabbitMQ" {
+	passing := login.Undecided(reason) || account.IsShortage(reason)
+	if !passing && c.srv.cfg.Product != "RabbitMQ" {
 		c.out.SendLast(appendClose(c.openFrame(true), asError(reason)))
 	}
 }
@@ -130,8 +138,8 @@ func (c *conn) await(frameType byte, kind wire.Kind) (wire.Value, error) {
 }
 
 // logIn runs the SASL exchange.
-func (c *conn) logIn(attempt *login.Attempt) (id kernel.Identity, mechanism string, err error) {
-	c.out.Send(wire.AppendFrame(nil, wire.FrameSASL, 0, wire.Composite(wire.KindSASLMechanisms, c.mechanisms())))
+func (c *conn) logIn(attempt *login.Attempt, offered []wire.Symbol) (id kernel.Identity, mechanism string, err error) {
+	c.out.Send(wire.AppendFrame(nil, wire.FrameSASL, 0, wire.Composite(wire.KindSASLMechanisms, offered)))
 	fields, err := c.await(wire.FrameSASL, wire.KindSASLInit)
 	if err != nil {
 		return id, "", err
@@ -147,7 +155,10 @@ func (c *conn) logIn(attempt *login.Attempt) (id kernel.Identity, mechanism stri
 		outcome = saslRefused
 		attempt.Refuse(c.who, err.Error(), err)
 	}
-	if isTemporary(err) { // clients do not retry after saslRefused
+	if login.Undecided(err) {
+		return id, "", err
+	}
+	if kernel.CodeOf(err) == kernel.CodeLimit { // clients do not retry after saslRefused
 		outcome = saslTemporary
 	}
 
@@ -155,13 +166,9 @@ func (c *conn) logIn(attempt *login.Attempt) (id kernel.Identity, mechanism stri
 	return id, request.Mechanism, err
 }
 
-// isTemporary reports whether err means that the broker could not decide on a login.
-func isTemporary(err error) bool {
-	return err != nil && (kernel.UnavailableOrUnknown(err) ||
-		kernel.CodeOf(err) == kernel.CodeLimit || errors.Is(err, context.DeadlineExceeded))
-}
-
-func (c *conn) mechanisms() []wire.Symbol {
+// mechanisms returns the SASL mechanisms for the client. It first waits for the node to become ready, for at most the
+// handshake timeout, and returns the reason if it does not.
+func (c *conn) mechanisms() ([]wire.Symbol, error) {
 	list := []wire.Symbol{mechanismPlain}
 	if _, ok := listener.PeerUser(c.nc); ok {
 		list = append(list, mechanismExternal)
@@ -171,10 +178,10 @@ func (c *conn) mechanisms() []wire.Symbol {
 	defer cancel()
 	if _, err := c.srv.cfg.Broker.Anonymous(ctx, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)
-	} else if isTemporary(err) { // the handshake deadline has passed; allow time to report the error
-		c.in.SetDeadline(time.Now().Add(flow.CloseTimeout))
+	} else if kernel.CodeOf(err) != kernel.CodeAccessRefused {
+		return nil, err
 	}
-	return list
+	return list, nil
 }
 
 // authenticate verifies the client's SASL response. It may wait behind other logins.

@@ -261,7 +261,7 @@ func (c *conn) renewToken(body wire.Value) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
 	defer cancel()
 	err := c.client.Renew(ctx, auth.Credentials{Token: string(token), Remote: c.nc.RemoteAddr()})
-	if err != nil && !isTemporary(err) {
+	if err != nil && !login.Undecided(err) && kernel.CodeOf(err) != kernel.CodeLimit {
 		login.RefuseRenewal(c.srv.cfg.Broker, &c.out.Tap, c.nc.RemoteAddr(), c.who, err)
 		c.force(errorf(condUnauthorized, "the new token was refused"))
 	}

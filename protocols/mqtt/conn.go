@@ -56,6 +56,7 @@ type conn struct {
 	alive           bool // input has arrived since lastInput was set
 	wasIdle         bool // the connection has been idle at least once
 	waitTimedOut    bool // the wait for a leader timed out
+	endedBlocked    bool // the connection has ended while a publish was blocked by an alarm
 
 	*readerState                                    // nil while the connection is idle
 	cancelReader atomic.Pointer[context.CancelFunc] // cancels readerState.ctx; for any goroutine
@@ -77,9 +78,10 @@ type conn struct {
 
 	readAfterTakeover int // bytes
 
-	resuming sync.Mutex  // held while resending in-flight messages
-	alarms   sync.Mutex  // serializes updates of noLeader
-	noLeader atomic.Bool // publishes cannot be accepted because the node has no lease
+	resuming sync.Mutex         // held while resending in-flight messages
+	alarms   sync.Mutex         // serializes updates of noLeader, and guards unblock
+	unblock  context.CancelFunc // ends the wait of a blocked publish; nil without one
+	noLeader atomic.Bool        // publishes cannot be accepted because the node has no lease
 
 	tap     packettrace.Tap        // safe for concurrent use
 	acks    ackQueue               // its own lock
@@ -310,7 +312,7 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	c.cancel()
 	s := &c.out
 	s.mu.Lock()
-	if code != wire.Success && s.version == wire.V5 && s.connackSent {
+	if c.announces(code) && s.version == wire.V5 && s.connackSent {
 		n := len(s.buf)
 		s.buf = wire.AppendDisconnect(s.buf, wire.V5, code, text)
 		if s.tooLarge(len(s.buf) - n) {
@@ -334,6 +336,13 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	}
 	_ = c.net.SetWriteDeadline(time.Now().Add(c.closeTimeout())) // these fail only if it is closed already
 	_ = c.net.SetReadDeadline(past)
+}
+
+// announces reports whether an MQTT 5 client is told the code with which its connection ends. An outage or an alarm only
+// closes the socket, because libmosquitto does not reconnect after a DISCONNECT.
+func (c *conn) announces(code wire.Code) bool {
+	passing := code == wire.ServerBusy || (code == wire.UnspecifiedError && c.noLeader.Load())
+	return code != wire.Success && !passing
 }
 
 var past = time.Unix(1, 0)
@@ -360,6 +369,9 @@ func (c *conn) teardown() {
 		c.flushSettlement() // acknowledged just before the end
 		c.awaitPublishes()
 		c.abandon()
+		if c.endedBlocked {
+			c.out.putBackShared()
+		}
 		c.out.returnUnsent()
 		takeover.beforeDetach()
 		e := session.Ending{Expiry: c.expiry, Reason: *c.reason.Load(), DropWill: c.cleanDisconnect, State: c.resumeState()}

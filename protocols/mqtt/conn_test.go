@@ -287,7 +287,7 @@ func TestPubackReasons(t *testing.T) {
 			p.done.Flush()
 			return 0, nil
 		}, wire.NoMatchingSubscribers, false},
-		{"alarm", later(kernel.CodePressure), wire.ServerBusy, true},
+		{"alarm", later(kernel.CodePressure), wire.Success, true},
 		{"quota", fail(kernel.CodeLimit), wire.QuotaExceeded, false},
 		{"refused", fail(kernel.CodeAccessRefused), wire.NotAuthorized, false},
 		{"too large", fail(kernel.CodeTooLarge), wire.ImplementationError, false},
@@ -314,7 +314,7 @@ func TestPubackReasons(t *testing.T) {
 
 			p, _ = r.connect(v4("b"))
 			p.send(publishPacket(wire.V311, 1, 9, "t", "x"))
-			if c.want < wire.UnspecifiedError {
+			if !c.ends && c.want < wire.UnspecifiedError {
 				if id, _, err := wire.ParseAck(wire.Puback, wire.V311, p.want(wire.Puback)); err != nil || id != 9 {
 					t.Errorf("PUBACK %d %v", id, err)
 				}

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -116,7 +118,7 @@ func (c *conn) fill() error {
 }
 
 // refuseConnect logs the reason, answers CONNECT with an error, and returns the error that closes
-// the connection.
+// the connection. A passing state gets no answer; see login.Undecided.
 func (c *conn) refuseConnect(req *wire.ConnectRequest, err error) error {
 	if errors.Is(err, io.EOF) {
 		return err // the client is gone
@@ -136,6 +138,10 @@ func (c *conn) refuseConnect(req *wire.ConnectRequest, err error) error {
 	c.recordRefusedConnect(req, err)
 	c.server.refusals.Warn().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).
 		Msg("MQTT connection refused")
+	if e.Code == wire.ServerUnavailable || login.Undecided(err) || account.IsShortage(err) {
+		return err
+	}
+
 	answer := wire.ConnectAnswer{Version: c.version, Code: e.Code, Reason: e.Text}
 	if c.version == wire.V311 {
 		if answer.Code, ok = returnCode(e.Code); !ok {

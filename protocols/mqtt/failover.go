@@ -19,9 +19,6 @@ const (
 	leaderWaitTimeout = 30 * time.Second
 	// leaderPoll is the retry interval while waiting.
 	leaderPoll = 20 * time.Millisecond
-	// stalledAckTimeout is how long a publish that was accepted before a disk alarm may stay
-	// unanswered.
-	stalledAckTimeout = 10 * time.Second
 	// maxReadAhead is how many bytes are read ahead while waiting, to find pings.
 	maxReadAhead = 32 << 10
 )
@@ -31,34 +28,22 @@ func (c *conn) onAlarm() {
 	c.alarms.Lock()
 	c.noLeader.Store(c.client.Alarms().Leader.On) // the lock keeps a stale snapshot from overwriting a newer one
 	c.alarms.Unlock()
-	if oldest, next := c.acks.span(); oldest < next && c.diskAlarm() {
-		time.AfterFunc(stalledAckTimeout, func() { c.endIfStalled(next) })
+	if !c.resourceAlarm() {
+		c.wakeBlocked()
 	}
 }
 
-// diskAlarm reports whether a leader or a majority of some group's voters lacks disk space.
-func (c *conn) diskAlarm() bool {
-	s := c.client.Alarms()
-	return s.Disk.On || s.Replicas.On
-}
-
-// endIfStalled closes the connection if the disk alarm is still on and a publish with a token below next is unanswered.
-// Replicas with full disks can neither commit nor refuse that publish, and an MQTT client has no timeout that would
-// make it publish again.
-func (c *conn) endIfStalled(next uint64) {
-	if oldest, _ := c.acks.span(); oldest < next && c.diskAlarm() {
-		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown because a disk is full", errOutcomeUnknown)
+// send publishes the record in c.in, whose packet has size bytes. It waits while there is no leader, and with QoS 1 or
+// 2 also during an alarm. Meanwhile it handles only pings from the client.
+func (c *conn) send(topic string, m *wire.Message, size int, token uint64) (matched int, err error) {
+	if c.endedBlocked { // this publish must not overtake the one that was blocked
+		return 0, errBehindBlocked
 	}
-}
-
-// send publishes the record in c.in. While there is no leader it retries and handles only
-// pings from the client.
-func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, err error) {
 	if matched, err = c.try(topic, m, token); err == nil {
 		c.waitTimedOut = false
 		return matched, nil
 	}
-	if !isRetriable(err) || !c.mayWait() {
+	if !isRetriable(err) || !c.mayWait(m.QoS) {
 		return matched, err
 	}
 
@@ -70,7 +55,15 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 	defer limit.Stop()
 	defer c.restartKeepAlive()
 
-	for isRetriable(err) && c.mayWait() && c.pause(limit.C) {
+	for isRetriable(err) && c.mayWait(m.QoS) {
+		if m.QoS > 0 && c.resourceAlarm() {
+			if !c.awaitAlarmEnd(size) {
+				break
+			}
+			limit.Reset(leaderWaitTimeout)
+		} else if !c.pause(limit.C) {
+			break
+		}
 		matched, err = c.try(topic, m, token)
 	}
 	return matched, err
@@ -101,11 +94,12 @@ func (c *conn) try(topic string, m *wire.Message, token uint64) (matched int, er
 	return c.submit(topic, m, token)
 }
 
-// mayWait reports whether a refused publish should wait: only before the timeout and
-// without a disk, memory or replica alarm.
-func (c *conn) mayWait() bool {
-	s := c.client.Alarms()
-	return !c.waitTimedOut && !s.Disk.On && !s.Memory.On && !s.Replicas.On
+// mayWait reports whether a refused publish should wait.
+func (c *conn) mayWait(qos byte) bool {
+	if c.resourceAlarm() {
+		return qos > 0
+	}
+	return !c.waitTimedOut
 }
 
 // pause waits for one poll interval. It returns false on timeout or
@@ -149,14 +143,19 @@ func (c *conn) answerPings() bool {
 		return kernel.Sleep(c.ctx, leaderPoll)
 	}
 
+	c.answerBufferedPings()
+	ne, ok := errors.AsType[net.Error](err)
+	return err == nil || (ok && ne.Timeout())
+}
+
+// answerBufferedPings answers the pings in the read buffer, and removes them from it.
+func (c *conn) answerBufferedPings() {
 	for range c.reader.Pull(wire.Pingreq << 4) {
 		if c.tap.On() {
 			c.trace(packettrace.In, c.version, wire.Pingreq<<4, nil)
 		}
 		c.out.pingresp()
 	}
-	ne, ok := errors.AsType[net.Error](err)
-	return err == nil || (ok && ne.Timeout())
 }
 
 // restartKeepAlive restarts the keep alive timer after a wait.

@@ -76,7 +76,7 @@ func TestEvictions(t *testing.T) {
 		code   wire.Code
 	}{
 		{errors.New("shutdown"), wire.ServerShuttingDown},
-		{kernel.NewError(kernel.CodeUnknown, "the outcome of a publish is unknown"), wire.ServerBusy},
+		{kernel.NewError(kernel.CodeUnknown, "the outcome of a publish is unknown"), wire.Success}, // no DISCONNECT
 		{kernel.NewError(kernel.CodeAccessRefused, "no more"), wire.NotAuthorized},
 		{kernel.NewError(kernel.CodeFenced, "closed by hand"), wire.AdministrativeAction},
 	} {
@@ -152,29 +152,6 @@ func TestPublishWaitsForALeaseAsForALeader(t *testing.T) {
 		if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); code != wire.Success || err != nil {
 			t.Errorf("PUBACK = 0x%02x, %v; want success", code, err)
 		}
-	})
-}
-
-// TestDiskAlarmEndsUnansweredPublish checks that a client is disconnected if a publish from before
-// a disk alarm gets no outcome, and that other clients stay connected.
-func TestDiskAlarmEndsUnansweredPublish(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, Limits{})
-		r.node.onPublish = func(published) (int, error) { return 1, nil }
-		idle, _ := r.connect(v5("idle"))
-		idleClient := r.node.last
-		p, _ := r.connect(v5("publisher"))
-		p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
-		synctest.Wait()
-		r.node.mu.Lock()
-		r.node.alarms.Replicas.On = true
-		r.node.mu.Unlock()
-		idleClient.onAlarm()
-		r.node.last.onAlarm()
-		time.Sleep(stalledAckTimeout)
-
-		p.wantEnd(wire.UnspecifiedError)
-		idle.quiet()
 	})
 }
 
@@ -256,6 +233,6 @@ func TestFencedSessionIsNotReportedAsTakenOver(t *testing.T) {
 
 		r.consumer("a", "t").subscriber.Ended(kernel.NewError(kernel.CodeFenced, "the session has ended"))
 
-		p.wantEnd(wire.ServerBusy)
+		p.wantEnd(wire.Success)
 	})
 }

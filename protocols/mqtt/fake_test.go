@@ -627,3 +627,5 @@ func (c *fakeClient) IsDeniedName(string) bool { return false }
 func (c *fakeClient) Throttle() quota.Throttle { return quota.Throttle{} }
 
 func (*fakeClient) Account() *account.Account { return nil }
+
+func (*fakeConsumer) Stop() {}

@@ -136,7 +136,7 @@ type brokerSession struct {
 
 func (s *brokerSession) Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
 	if s.publisher == nil {
-		s.publisher = s.conn.Publisher(s.done).FailFast()
+		s.publisher = s.conn.Publisher(s.done)
 	}
 	if packetID != 0 {
 		return s.publisher.Track(func(done kernel.Completion) (int, error) {

@@ -56,7 +56,7 @@ func (c *conn) publish(first byte, body []byte) error {
 	in.finish(topic)
 
 	if m.QoS == 0 {
-		switch _, err := c.send(topic, m, noToken); {
+		switch _, err := c.send(topic, m, len(body), noToken); {
 		case err == nil:
 		case c.lacksPermission(topic, err):
 			c.discardDenied(topic, err)
@@ -79,7 +79,7 @@ func (c *conn) publish(first byte, body []byte) error {
 		return nil
 	}
 
-	matched, err := c.send(topic, m, token)
+	matched, err := c.send(topic, m, len(body), token)
 	switch {
 	case err != nil && !c.server.closeOnDenial && c.isDenial(topic, err):
 		c.acknowledgeDenial(token, topic, err)

@@ -501,26 +501,13 @@ func TestResentPublishIsNotRefused(t *testing.T) {
 	p, _ = r.connect(req)
 	p.quiet()
 	r.node.mu.Lock()
-	r.node.alarms.Leader.On, r.node.alarms.Memory.On = true, true // the second fails immediately
+	r.node.alarms.Leader.On, r.node.alarms.Memory.On = true, true
 	connackSent := r.node.last.onAlarm
 	r.node.mu.Unlock()
 	connackSent()
 
 	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
-	p.wantEnd(wire.ServerBusy)
-}
-
-func TestPublishDuringAnAlarmIsNotAnswered(t *testing.T) {
-	for qos := byte(1); qos <= 2; qos++ {
-		r := newRig(t, Limits{})
-		r.node.alarms.Disk.On = true
-		r.node.onPublish = func(published) (int, error) { return 0, &kernel.Error{Code: kernel.CodePressure} }
-		p, _ := r.connect(v5("a"))
-
-		p.send(publishPacket(wire.V5, qos, 7, "t", "x"))
-
-		p.wantEnd(wire.ServerBusy)
-	}
+	p.quiet()
 }
 
 // TestDuplicates checks that repeats on one connection get the result of the original,

@@ -54,10 +54,10 @@ func connectReason(err error) wire.Code {
 		return wire.BadCredentials
 	case kernel.CodeInvalidName, kernel.CodeLocked: // CodeLocked: the session belongs to another user
 		return wire.ClientIDNotValid
-	case kernel.CodeLimit, kernel.CodePressure:
+	case kernel.CodeLimit:
 		return wire.QuotaExceeded
 	case kernel.CodeUnavailable, kernel.CodeUnknown:
-		return wire.ServerUnavailable
+		return wire.ServerBusy
 	default:
 		return wire.UnspecifiedError
 	}
@@ -71,7 +71,7 @@ func returnCode(c wire.Code) (code wire.Code, ok bool) {
 		return 1, true
 	case wire.ClientIDNotValid:
 		return 2, true
-	case wire.ServerUnavailable, wire.ServerBusy, wire.QuotaExceeded, wire.UnspecifiedError, wire.ServerShuttingDown:
+	case wire.ServerBusy, wire.QuotaExceeded, wire.UnspecifiedError, wire.ServerShuttingDown:
 		return 3, true
 	case wire.BadCredentials:
 		return 4, true

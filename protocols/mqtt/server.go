@@ -66,6 +66,9 @@ type Limits struct {
 	// InTotal limits the bytes of large, partially received packets for a tenant's clients (256 MiB).
 	// Beyond it a client is not read until there is room.
 	InTotal int
+	// BlockedTotal limits the bytes that all connections hold while their publishes wait for the end of an alarm
+	// (256 MiB). Beyond it a publish closes its connection.
+	BlockedTotal int
 	// KeepAlive is the maximum keep alive in seconds; 0 means no limit. Longer and
 	// unlimited values are lowered to it, which MQTT 5 clients learn from CONNACK.
 	KeepAlive uint16
@@ -95,6 +98,7 @@ func (l Limits) withDefaults() Limits {
 
 	set(&l.OutTotal, 256<<20)
 	set(&l.InTotal, 256<<20)
+	set(&l.BlockedTotal, 256<<20)
 	set(&l.SubscriberBuffer, min(32<<20, l.OutTotal/2))
 	l.ReceiveMaximum = min(l.ReceiveMaximum, 65535)
 	l.InFlight = min(l.InFlight, maxInFlight)
@@ -138,6 +142,7 @@ type Server struct {
 	allowDuplicates  bool
 	queued           *account.Pool  // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *account.Input // bytes of Limits.InTotal
+	blocked          blockedBudget  // bytes of Limits.BlockedTotal
 	// keptPublishers is the budget for the publishers that idle connections keep. When it is used up, a connection
 	// creates a new publisher for each message.
 	keptPublishers   *account.Pool
@@ -164,6 +169,7 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s.limitLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.queued = &account.Pool{Limit: s.limits.OutTotal}
 	s.inbound = account.NewInput(s.limits.InTotal)
+	s.blocked = blockedBudget{free: s.limits.BlockedTotal, held: map[string]int{}}
 	s.keptPublishers = &account.Pool{Limit: s.limits.InTotal / 4}
 	s.keepPublisherFor = keepPublisherFor
 	return s

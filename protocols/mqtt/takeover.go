@@ -31,6 +31,7 @@ var errTakenOver = newError(wire.SessionTakenOver, "session taken over")
 // handles the input that has arrived, which may end with a DISCONNECT that discards the will.
 func (c *conn) takeOver() {
 	c.taken.Store(true)
+	c.wakeBlocked()
 	_ = c.net.SetReadDeadline(past) // fails only if it is closed already
 	time.AfterFunc(takeoverTime, func() { c.end(wire.SessionTakenOver, "session taken over", nil) })
 }

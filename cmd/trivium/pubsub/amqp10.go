@@ -139,12 +139,18 @@ func durableHeader() *amqp10.MessageHeader {
 // notice that a publisher is blocked.
 const outcomePatience = 5 * time.Second
 
+// reportIfLate calls to.Blocked after outcomePatience, unless answered is called first.
+func reportIfLate(to *Target) (answered func()) {
+	if to.Blocked == nil {
+		return func() {}
+	}
+	notice := time.AfterFunc(outcomePatience, func() { to.Blocked(fmt.Sprint("no outcome within ", outcomePatience)) })
+	return func() { notice.Stop() }
+}
+
 // awaitAccepted returns nil if the outcome of a message is accepted.
 func awaitAccepted(ctx context.Context, receipt amqp10.SendReceipt, to *Target) error {
-	if to.Blocked != nil {
-		notice := time.AfterFunc(outcomePatience, func() { to.Blocked(fmt.Sprint("no outcome within ", outcomePatience)) })
-		defer notice.Stop()
-	}
+	defer reportIfLate(to)()
 
 	state, err := receipt.Wait(ctx)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/eclipse/paho.golang/packets"
 	"github.com/eclipse/paho.golang/paho"
@@ -39,13 +40,10 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 	c.Client = paho.NewClient(paho.ClientConfig{
 		Conn:          packets.NewThreadSafeConn(socket),
 		Session:       manualAcks{c.session},
+		PacketTimeout: math.MaxInt64, // a publish waits for as long as an alarm lasts
 		OnClientError: func(err error) { c.cancel(fmt.Errorf("connection lost: %w", err)) },
 		OnServerDisconnect: func(d *paho.Disconnect) {
-			reason := d.Packet().Reason()
-			if d.ReasonCode == packets.DisconnectServerBusy && d.Properties != nil && d.Properties.ReasonString != "" {
-				reason = d.Properties.ReasonString
-			}
-			c.cancel(fmt.Errorf("the broker closed the connection: %s", reason))
+			c.cancel(fmt.Errorf("the broker closed the connection: %s", d.Packet().Reason()))
 		},
 		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
 			select {
@@ -115,6 +113,7 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 			return confirmed, c.explain(nil)
 		}
 
+		answered := reportIfLate(to)
 		reply, err := c.Publish(c.ctx, &paho.Publish{
 			Topic:      to.Name,
 			QoS:        to.QoS,
@@ -122,6 +121,8 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 			Payload:    payload,
 			Properties: properties,
 		})
+		answered()
+
 		switch {
 		case reply == nil:
 		case reply.ReasonCode == packets.PubackQuotaExceeded:

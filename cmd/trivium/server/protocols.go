@@ -86,6 +86,7 @@ func (p *process) openMQTT(log zerolog.Logger) protocolServer {
 			KeepAlive:         uint16(c.MQTT.MaxKeepAlive / time.Second),
 			OutTotal:          p.bufferLimit(256 << 20),
 			InTotal:           p.bufferLimit(256 << 20),
+			BlockedTotal:      int(p.memory.Limit / 8),
 			SubscriberBuffer:  int(c.MQTT.SubscriberBuffer),
 			TopicAliases:      cmp.Or(c.MQTT.TopicAliases, -1),
 			InFlight:          c.MQTT.MaxInFlight,

@@ -19,12 +19,13 @@ import (
 
 // Methods of AMQP's class connection.
 const (
+	connectionStart = 10
 	connectionTune  = 30
-	connectionClose = 50
 )
 
 // logIn returns the method that answers connection.start-ok, and its first field. amqp091-go
-// reports whatever goes wrong here as a wrong password.
+// reports whatever goes wrong here as a wrong password. If the node closes the socket, method is the last that it has
+// sent, or 0.
 func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 	t.Helper()
 	conn, err := net.Dial("tcp", n.AMQP)
@@ -37,6 +38,9 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 		harness.Must(t, err)
 		head := make([]byte, 7)
 		_, err = io.ReadFull(conn, head)
+		if err == io.EOF {
+			return nil
+		}
 		harness.Must(t, err)
 		body := make([]byte, binary.BigEndian.Uint32(head[3:])+1)
 		_, err = io.ReadFull(conn, body)
@@ -45,10 +49,15 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 	}
 
 	long := func(s string) string { return string(binary.BigEndian.AppendUint32(nil, uint32(len(s)))) + s }
-	ask([]byte("AMQP\x00\x00\x09\x01"))
+	if ask([]byte("AMQP\x00\x00\x09\x01")) == nil {
+		return 0, 0
+	}
 	startOk := "\x00\x0a\x00\x0b" + long("") + "\x05PLAIN" +
 		long("\x00"+harness.ClusterUser+"\x00"+harness.ClusterPassword) + "\x05en_US"
 	answer := ask([]byte("\x01\x00\x00" + long(startOk) + "\xce"))
+	if answer == nil {
+		return connectionStart, 0
+	}
 	return binary.BigEndian.Uint16(answer[2:]), binary.BigEndian.Uint16(answer[4:])
 }
 
@@ -87,7 +96,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	}
 }
 
-// Without a quorum a login fails with a server error once the node's lease has expired.
+// Without a quorum a login ends unanswered once the node's lease has expired.
 func TestLoginWithoutAMajority(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -96,13 +105,9 @@ func TestLoginWithoutAMajority(t *testing.T) {
 	for _, n := range a.without(last) {
 		n.Kill()
 	}
-	var method, code uint16
-	wait.For(wait.Within(t, recoveryTimeout), "the lease expires", func() bool {
-		method, code = logIn(t, last)
-		return method != connectionTune
-	})
-	if method != connectionClose || code != 541 {
-		t.Errorf("AMQP 0-9-1: got method %d with %d, want connection.close with 541", method, code)
+	wait.For(wait.Within(t, recoveryTimeout), "the lease expires", func() bool { return notReady(last) })
+	if method, code := logIn(t, last); method != 0 {
+		t.Errorf("AMQP 0-9-1: got method %d with %d, want a close before connection.start", method, code)
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
@@ -110,7 +115,7 @@ func TestLoginWithoutAMajority(t *testing.T) {
 	_, err := amqp10.Dial(ctx, "amqp://"+last.AMQP, &amqp10.ConnOptions{
 		SASLType: amqp10.SASLTypePlain(harness.ClusterUser, harness.ClusterPassword),
 	})
-	if err == nil || !strings.Contains(err.Error(), "code 0x4") {
-		t.Errorf("AMQP 1.0: got %v, want the SASL outcome sys-temp", err)
+	if err == nil || !strings.Contains(err.Error(), "EOF") {
+		t.Errorf("AMQP 1.0: got %v, want a closed socket", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -51,6 +52,7 @@ func TestLongOutageByACut(t *testing.T) {
 	pause(t.Context(), outageLength-time.Since(begin))
 	a.c.Net.Heal()
 	o.wantAllStored()
+	o.wantWorkersResumed()
 }
 
 func TestLongOutageByALostMajority(t *testing.T) {
@@ -59,6 +61,14 @@ func TestLongOutageByALostMajority(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	o := startOutageClients(t, a.c.Nodes[2])
 	o.openWorkers()
+	const owners = 40
+	declareInbox := func(i int) {
+		_, err := openAMQP(t, o.node, false).ch.QueueDeclare(fmt.Sprint("inbox", i), false, false, true, false, nil)
+		harness.Must(t, err)
+	}
+	for i := range owners {
+		declareInbox(i)
+	}
 
 	begin := time.Now()
 	a.c.Nodes[0].Kill()
@@ -67,7 +77,12 @@ func TestLongOutageByALostMajority(t *testing.T) {
 
 	pause(t.Context(), outageLength-time.Since(begin))
 	harness.Must(t, a.c.RunAll(a.c.Nodes[:2]...))
+	wait.For(wait.Within(t, recoveryTimeout), "the node is ready", func() bool { return !notReady(o.node) })
+	for i := range owners {
+		declareInbox(i)
+	}
 	o.wantAllStored()
+	o.wantWorkersResumed()
 }
 
 func TestLongOutageByADiskAlarm(t *testing.T) {
@@ -107,6 +122,7 @@ type outageClients struct {
 type outageWorker struct {
 	*connection
 	cancelled chan string
+	jobs      <-chan amqp.Delivery
 	receiver  *amqp10.Receiver
 	sender    *amqp10.Sender
 }
@@ -161,7 +177,8 @@ func (o *outageClients) openWorker() outageWorker {
 	t := o.t
 	w := outageWorker{connection: openAMQP(t, o.node, false)}
 	w.cancelled = w.ch.NotifyCancel(make(chan string, 1))
-	_, err := w.ch.Consume("jobs", "worker", false, false, false, false, nil)
+	var err error
+	w.jobs, err = w.ch.Consume("jobs", "worker", false, false, false, false, nil)
 	harness.Must(t, err)
 
 	_, session, err := o.node.OpenAMQP10(t, harness.ClusterUser, harness.ClusterPassword)
@@ -188,7 +205,7 @@ func (w outageWorker) blockReader(t *testing.T) {
 	harness.Must(t, w.ch.QueueBind("readings", "other", "amq.topic", true, nil))
 }
 
-// wantWorkersReleased checks that the idle worker is closed and refused, and that the others are only cancelled.
+// wantWorkersReleased checks that the idle worker is closed and refused, and that the others stay open.
 func (o *outageClients) wantWorkersReleased(begin time.Time) {
 	t := o.t
 	ctx, cancel := context.WithDeadline(t.Context(), begin.Add(latestRelease))
@@ -214,26 +231,47 @@ func (o *outageClients) wantWorkersReleased(begin time.Time) {
 	if took := released.Sub(begin); took < earliestRelease {
 		t.Errorf("the workers were released after %v, want at least %v", took, earliestRelease)
 	}
-	if method, _ := logIn(t, o.node); method == connectionTune || time.Since(released) > 5*time.Second {
-		t.Errorf("login: got method %d after %v, want a refusal at once", method, time.Since(released))
+	if method, _ := logIn(t, o.node); method != 0 || time.Since(released) > 5*time.Second {
+		t.Errorf("login: got method %d after %v, want a close at once", method, time.Since(released))
 	}
 	if _, err := o.node.Status(); err != nil {
 		t.Errorf("cluster status over HTTP: got %v, want an answer", err)
 	}
 
 	for i, w := range o.publishing {
-		if tag := harness.Receive(t, w.cancelled); tag != "worker" {
-			t.Errorf("publishing AMQP 0-9-1 worker %d: got the cancelled tag %q, want worker", i, tag)
+		o.held = append(o.held, w.publish(t, fmt.Sprint("held later by ", i))...)
+	}
+}
+
+// wantWorkersResumed checks that each publishing worker gets a job again, or has lost its whole connection. Clients recover
+// from that, but not from the end of a consumer.
+func (o *outageClients) wantWorkersResumed() {
+	t := o.t
+	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	defer cancel()
+	ch := openAMQP(t, o.node, false).ch
+	sender.Go(func() {
+		for ch.PublishWithContext(ctx, "", "jobs", false, false, amqp.Publishing{}) == nil && ctx.Err() == nil {
+			pause(ctx, 50*time.Millisecond)
 		}
-		_, err := w.receiver.Receive(ctx, nil)
-		if _, ok := errors.AsType[*amqp10.LinkError](err); !ok {
-			t.Errorf("publishing AMQP 1.0 worker %d: got %v, want a detach", i, err)
+	})
+
+	for i, w := range o.publishing {
+		select {
+		case <-w.jobs:
+		case <-ctx.Done():
+			t.Errorf("AMQP 0-9-1 worker %d: got nothing, want a job or a close", i)
+		}
+		if len(w.cancelled) > 0 {
+			t.Errorf("AMQP 0-9-1 worker %d: got basic.cancel, want a job or a close", i)
 		}
 
-		// Many clients consume again after a cancel. That fails, but must not discard the held publishes.
-		_, err = w.ch.Consume("jobs", "again", false, false, false, true, nil)
-		harness.Must(t, err)
-		o.held = append(o.held, w.publish(t, fmt.Sprint("held later by ", i))...)
+		_, err := w.receiver.Receive(ctx, nil)
+		if _, closed := errors.AsType[*amqp10.ConnError](err); err != nil && !closed {
+			t.Errorf("AMQP 1.0 worker %d: got %v, want a job or a close", i, err)
+		}
 	}
 }
 

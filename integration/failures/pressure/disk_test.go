@@ -47,11 +47,7 @@ func TestDiskFull(t *testing.T) {
 	}
 
 	held := p.publish(t, "purged", []byte("held"))
-	for qos := byte(1); qos <= 2; qos++ {
-		refusedV5(t, dialV5(t, b.Addresses), "log", qos)
-	}
-
-	refusedV4(t, b.Addresses, "log")
+	acknowledged := blockedMQTT(t, b.Addresses, "log")
 	refusedKafka(t, b.Addresses, "log")
 	patient := retryingKafka(t, b.Addresses, "log")
 
@@ -68,6 +64,7 @@ func TestDiskFull(t *testing.T) {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 
+	acknowledged()
 	harness.Must(t, harness.Receive(t, patient))
 	if code := publishV5(t, v5, "log", 1); code >= 0x80 {
 		t.Errorf("MQTT 5 after the alarm: %#x", code)

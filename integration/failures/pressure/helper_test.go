@@ -18,7 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
-	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // smallVolume mounts a tmpfs of the given size in MiB, or skips the test.
@@ -110,35 +111,27 @@ func publishV5(t *testing.T, c *paho.Client, topic string, qos byte) byte {
 	return resp.ReasonCode
 }
 
-// refusedV5 checks that a publish disconnects an MQTT 5 client without an answer, so that it keeps the message.
-func refusedV5(t *testing.T, c *paho.Client, topic string, qos byte) {
+// blockedMQTT publishes with QoS 1 and 2 in both versions, and checks that only pings are answered. The returned function
+// waits for the acknowledgements.
+func blockedMQTT(t *testing.T, at harness.Addresses, topic string) (acknowledged func()) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
-	defer cancel()
-	go func() { // the client keeps waiting after a disconnect
-		<-c.Done()
-		cancel()
-	}()
-
-	resp, _ := c.Publish(ctx, &paho.Publish{Topic: topic, QoS: qos, Payload: []byte("m"), Retain: qos == 2})
-	if resp != nil || ctx.Err() == context.DeadlineExceeded {
-		t.Errorf("QoS %d during the alarm: got the answer %+v and %v, want only a disconnect", qos, resp, ctx.Err())
-	}
-}
-
-// refusedV4 checks that a QoS 1 publish disconnects an MQTT 3.1.1 client.
-func refusedV4(t *testing.T, at harness.Addresses, topic string) {
-	t.Helper()
-	c := at.DialMQTT(t, harness.Name("v4"))
-
-	tok := c.Publish(topic, 1, false, "m")
-	wait.For(t, "the end of the MQTT 3.1.1 connection", func() bool { return !c.IsConnectionOpen() })
-	select {
-	case <-tok.Done():
-		if tok.Error() == nil {
-			t.Error("PUBACK during the alarm")
+	answers := map[*wiretest.Client]byte{}
+	for version, properties := range map[byte]string{wire.V311: "", wire.V5: "\x00"} {
+		for qos, answer := range map[byte]byte{1: wire.Puback, 2: wire.Pubrec} {
+			c := wiretest.Open(t, at.MQTT, wiretest.ConnectRequest{Version: version, Clean: true})
+			c.SendRaw(wiretest.Packet(wire.Publish<<4|qos<<1, wiretest.Text(topic)+"\x00\x01"+properties+"m"))
+			c.Ping()
+			answers[c] = answer
 		}
-	default:
+	}
+
+	return func() {
+		t.Helper()
+		for c, answer := range answers {
+			if _, code, err := wire.ParseAck(answer, c.Version, c.Want(answer)); err != nil || code >= wire.UnspecifiedError {
+				t.Errorf("MQTT after the alarm: got %#x, %v; want success", code, err)
+			}
+		}
 	}
 }
 

@@ -24,7 +24,6 @@ func TestMemoryAlarm(t *testing.T) {
 	_, err := p.ch.QueueDeclare("flood", false, true, false, false, nil)
 	harness.Must(t, err)
 	harness.Declare(t, p.ch, "bound", "a.b")
-	v5 := dialV5(t, b.Addresses)
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 	const most = 1000 // MiB
 	body := make([]byte, 1<<20)
@@ -62,9 +61,7 @@ func TestMemoryAlarm(t *testing.T) {
 	}
 
 	held := p.publish(t, "flood", []byte("held"))
-	refusedV5(t, v5, "a/b", 1)
-
-	refusedV4(t, b.Addresses, "a/b")
+	acknowledged := blockedMQTT(t, b.Addresses, "a/b")
 	refusedKafka(t, b.Addresses, "log")
 	patient := retryingKafka(t, b.Addresses, "log")
 	unconfirmed(t, held)
@@ -79,6 +76,7 @@ func TestMemoryAlarm(t *testing.T) {
 	}
 
 	confirmed(t, held)
+	acknowledged()
 	harness.Must(t, harness.Receive(t, patient))
 	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 }

@@ -74,11 +74,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	}
 
 	held := p.publish(t, "purged", []byte("held"))
-	for qos := byte(1); qos <= 2; qos++ {
-		refusedV5(t, dialV5(t, n.at), "log", qos)
-	}
-
-	refusedV4(t, n.at, "log")
+	acknowledged := blockedMQTT(t, n.at, "log")
 	refusedKafka(t, n.at, "log")
 	patient := retryingKafka(t, n.at, "log")
 	drainAll(t, n.at, backlog)
@@ -91,6 +87,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 
+	acknowledged()
 	harness.Must(t, harness.Receive(t, patient))
 	if code := publishV5(t, v5, "log", 1); code >= 0x80 {
 		t.Errorf("MQTT 5 after the alarm: %#x", code)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -38,8 +39,8 @@ func untilRefused(t *testing.T, name string, running *sync.WaitGroup, publish fu
 	}
 }
 
-// When all disks fill at once, MQTT and Kafka publishes that were accepted before the alarm are
-// answered, on whichever node they arrived.
+// When all disks fill at once, Kafka publishes that were accepted before the alarm are answered, on whichever node they
+// arrived. MQTT publishes get an answer or a disconnect once there is space.
 func TestDisksFillAtOnce(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{
 		Nodes:      3,
@@ -55,36 +56,29 @@ func TestDisksFillAtOnce(t *testing.T) {
 
 	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 	harness.Declare(t, newProducer(t, c.Nodes[0].Addresses).ch, "log")
-	var running, refused sync.WaitGroup
+	var running, refused, resumed sync.WaitGroup
+	var freed atomic.Bool
 	for _, n := range c.Nodes {
 		for _, m := range []paho.Publish{{QoS: 1}, {QoS: 2}, {QoS: 1, Retain: true}} {
 			v5 := dialV5(t, n.Addresses)
 			running.Add(1)
-			refused.Go(func() {
-				untilRefused(t, fmt.Sprintf("MQTT on node %d, QoS %d, retain %t", n.ID, m.QoS, m.Retain), &running,
-					func(ctx context.Context) error {
-						ctx, cancel := context.WithCancel(ctx)
-						defer cancel()
-						go func() { // the client keeps waiting after a disconnect
-							select {
-							case <-v5.Done():
-								cancel()
-							case <-ctx.Done():
-							}
-						}()
+			resumed.Go(func() {
+				succeeded := sync.OnceFunc(running.Done)
+				defer succeeded()
+				ctx, cancel := context.WithCancel(t.Context())
+				go func() { // the client keeps waiting after a disconnect
+					<-v5.Done()
+					cancel()
+				}()
 
-						resp, err := v5.Publish(ctx, &paho.Publish{
-							Topic:   "log",
-							QoS:     m.QoS,
-							Retain:  m.Retain,
-							Payload: []byte("m"),
-						})
-
-						if err == nil && resp.ReasonCode >= 0x80 {
-							err = fmt.Errorf("reason code %#x", resp.ReasonCode)
-						}
-						return err
-					})
+				for !freed.Load() && ctx.Err() == nil {
+					resp, err := v5.Publish(ctx, &paho.Publish{Topic: "log", QoS: m.QoS, Retain: m.Retain, Payload: []byte("m")})
+					if errors.Is(err, context.DeadlineExceeded) || (resp != nil && resp.ReasonCode >= 0x80) {
+						t.Errorf("MQTT on node %d, QoS %d: got %+v, %v; want success or a disconnect", n.ID, m.QoS, resp, err)
+						return
+					}
+					succeeded()
+				}
 			})
 		}
 
@@ -100,8 +94,15 @@ func TestDisksFillAtOnce(t *testing.T) {
 	}
 
 	running.Wait()
+	var fillers []func()
 	for _, n := range c.Nodes {
-		fill(t, n.Dir, 1<<20)
+		fillers = append(fillers, fill(t, n.Dir, 1<<20))
 	}
 	refused.Wait()
+
+	for _, empty := range fillers {
+		empty()
+	}
+	freed.Store(true)
+	resumed.Wait()
 }

@@ -209,6 +209,12 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		})
 	}
 
+	wantUnanswered := func(req wiretest.ConnectRequest) {
+		p := wiretest.Dial(t, at.MQTT, req.Version)
+		p.Send(req.Append(nil))
+		p.WantEnd(0)
+	}
+
 	c := open(t, at, v5("c"))
 	other := open(t, at, v5("o"))
 	old := open(t, at, clean(wire.V311))
@@ -223,12 +229,8 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	c.Ping() // although it is held up
 	oldest.Send(packet(wire.V311, 0, 0, "u", "waits too"))
 
-	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
-		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
-	}
-	if _, a := connect(t, at, clean(wire.V311)); a.Code != 3 {
-		t.Errorf("CONNACK %d, want 3", a.Code)
-	}
+	wantUnanswered(v5("new"))
+	wantUnanswered(clean(wire.V311))
 
 	setQuorum(true)
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.Want(wire.Puback)); id != 1 || code != 0 {
@@ -240,9 +242,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	setQuorum(false)
 	// Connections learn of the lost lease just after the health check does, and a SUBSCRIBE that
 	// precedes that has an unknown outcome. This refusal takes the handshake timeout.
-	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
-		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
-	}
+	wantUnanswered(v5("new"))
 
 	old.Send(packet(wire.V311, 1, 1, "t", "refused"))
 	const dropped = 4000 // more than the broker reads ahead
@@ -256,7 +256,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	old.Ping()
 
 	for _, p := range []*peer{c, other, sub} {
-		p.WantEnd(wire.ServerBusy)
+		p.WantEnd(0)
 	}
 	old.WantEnd(0)
 	oldest.WantEnd(0)

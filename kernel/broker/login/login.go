@@ -6,6 +6,8 @@
 package login
 
 import (
+	"context"
+	"errors"
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -17,6 +19,14 @@ import (
 type Node interface {
 	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	ClientEvents() *clientevent.Log // may return nil
+}
+
+// Undecided reports whether a login has failed with err only because of a passing state of the node or of a login
+// service. AMQP and MQTT then close the socket without an answer, as a node that is down would. Common clients reconnect
+// after that, but give up after any refusal, even one whose code says that it is temporary.
+func Undecided(err error) bool {
+	interrupted := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+	return interrupted || kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodePressure
 }
 
 // Attempt is one attempt of a client to log in, or to renew its login. It belongs to one goroutine.

@@ -102,10 +102,20 @@ func (s *Service) clean() (err error) {
 	c.orphans = nil
 	c.mu.Unlock()
 
-	for _, o := range orphans {
-		if err = cmp.Or(err, s.dropExclusive(ctx, o)); err != nil {
-			c.addOrphan(o)
+	// Concurrent deletions share commits. A client that returns through another node is locked out until they are done.
+	for batch := range slices.Chunk(orphans, batchSize) {
+		errs := make([]error, len(batch))
+		var deletions sync.WaitGroup
+		for i, o := range batch {
+			deletions.Go(func() {
+				errs[i] = s.dropExclusive(ctx, o)
+				if errs[i] != nil {
+					c.addOrphan(o)
+				}
+			})
 		}
+		deletions.Wait()
+		err = cmp.Or(err, cmp.Or(errs...))
 	}
 
 	// The rest concerns the whole cluster, so only the oldest process does it.

@@ -31,7 +31,7 @@ func (s *Service) DefaultQueueType(tenant, queue string) kernel.QueueType {
 
 // DeclareQueue creates a queue or checks that the existing one is equivalent. It returns
 // CodePrecondition for an invalid argument or naming the difference, or CodeLocked for another
-// connection's exclusive queue.
+// connection's exclusive queue. If that connection is known to be closed, its queue is deleted first.
 func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, err error) {
 	if err := q.Resolve(c.tenant.Name(), c.s.DefaultQueueType(c.tenant.Name(), q.Name)); err != nil {
 		return info, cmp.Or(c.checkInvalidQueue(q), err)
@@ -58,9 +58,31 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 
 	err = c.call(func(ctx context.Context) (err error) {
 		info, err = c.declare(ctx, name, addr, &q, generated)
+		if kernel.CodeOf(err) == kernel.CodeLocked {
+			if err := c.dropIfOrphaned(ctx, addr.Topic); err != nil {
+				return err
+			}
+			info, err = c.declare(ctx, name, addr, &q, generated)
+		}
 		return err
 	})
 	return info, err
+}
+
+// dropIfOrphaned deletes an exclusive queue whose connection is closed. After an outage, its client can be back before
+// runCleanup has reached the queue.
+func (c *Client) dropIfOrphaned(ctx context.Context, name string) error {
+	state := c.s.view.State()
+	t, ok := state.Topic(c.tenant.Name(), kernel.Plain, name)
+	if !ok || t.Queue == nil || !t.Queue.Exclusive {
+		return nil
+	}
+
+	owner := t.Queue.Owner
+	if !state.ProcessEnded(owner.Process()) && !c.s.cfg.Closed(owner) {
+		return nil
+	}
+	return c.s.dropExclusive(ctx, orphan{c.tenant, owner, []string{name}})
 }
 
 // declare makes one attempt at DeclareQueue.

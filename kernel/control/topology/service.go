@@ -38,6 +38,8 @@ type Config struct {
 	Tasks      *background.Registry // may be nil
 	// Standalone reports whether the node is the only member of its cluster.
 	Standalone func() bool
+	// Closed reports whether a connection is one that this process has closed or is closing.
+	Closed func(kernel.ConnectionID) bool
 	// Loads returns the loads of the data groups, by which new topics are placed. It may be nil.
 	Loads func() map[uint32]kernel.Load
 	// HasConsumerGroup reports whether a Kafka consumer group reads a topic.

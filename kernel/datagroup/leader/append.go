@@ -94,6 +94,9 @@ func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagro
 func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
 	a = startTTL(a)
 	if len(a.Puts) > 0 {
+		l.putting.Lock()
+		defer l.putting.Unlock()
+
 		// Postponed writes must not overtake delayed appends.
 		mayPostpone := a.Unconfirmed && a.Targets == nil && l.delayed.bytes.Load() == 0
 		for _, check := range l.host.onPut {

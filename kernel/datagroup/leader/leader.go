@@ -45,6 +45,9 @@ type Leader struct {
 	mu sync.Mutex
 	reconciler
 	groups map[store.ShareGroupID]*shareGroup
+
+	// putting makes appends with key-value writes reach the log in the order of their PutCheck.
+	putting sync.Mutex
 }
 
 func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64) *Leader {

@@ -225,15 +225,6 @@ func (s *Set) Revoke() {
 	}
 }
 
-// Cancel ends all consumers that have a receiver, and tells it the reason. It may wait for their leaders.
-func (s *Set) Cancel(reason error) {
-	for _, c := range s.List() {
-		if c.receiver != nil {
-			c.end(reason)
-		}
-	}
-}
-
 // Close makes all consumers leave, which requeues their unacked deliveries. Call
 // topology.Client.BeginClose first, so that no consumer joins afterwards.
 func (s *Set) Close() {

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
@@ -60,6 +61,7 @@ type Publisher struct {
 	appends []Append      // empty between publishes
 	outcome *inboxOutcome // of the last publish to an inbox
 
+	failFast bool          // see FailFast
 	patience time.Duration // see GiveUpAfter
 }
 
@@ -104,6 +106,7 @@ func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
 // of waiting for the alarm's end. It is for protocols that cannot tell a client that it is
 // blocked. Call it before publishing. It returns p.
 func (p *Publisher) FailFast() *Publisher {
+	p.failFast = true
 	p.request.FailFast = true
 	return p
 }
@@ -330,11 +333,13 @@ type Options struct {
 	ID     kernel.DedupID // zero means none
 	QoS2   QoS2           // may be nil
 	// Unconfirmed says that the client gets no confirm, so the message need not be durable; see
-	// datagroup.Append.Unconfirmed.
+	// datagroup.Append.Unconfirmed. It implies Publisher.FailFast.
 	Unconfirmed bool
 	// WillTopic says that the publisher's connection has a retained will on the topic; see
-	// retained.WillOwner.
+	// retained.WithWillOwner.
 	WillTopic bool
+	// LateWill, if set, makes a retained publish fail with retained.ErrWillSuperseded rather than replace a newer status.
+	LateWill *retained.LateWill
 	// Ordered makes the publish part of the publisher's datagroup.Sequence. After an ordered publish ends with
 	// CodeUnknown or CodeUnavailable, all later ordered publishes may fail with CodeUnknown.
 	Ordered bool
@@ -385,6 +390,7 @@ func (p *Publisher) begin(opt Options) {
 		p.uncounted = p.s.sporadic.of(p.tenant)
 		p.request.More = p.uncounted.high(time.Now())
 	}
+	p.request.FailFast = p.failFast || opt.Unconfirmed
 	p.request.Unconfirmed = opt.Unconfirmed && p.sink.done.Load() >= p.sent
 	if opt.Retain {
 		p.generation = p.s.cfg.Transient.Retains.Begin()
@@ -397,5 +403,6 @@ func (p *Publisher) end() {
 	}
 	p.opt, p.request.More = Options{}, false
 	p.request.Unconfirmed = false
+	p.request.FailFast = p.failFast
 	p.uncounted = nil
 }

@@ -164,6 +164,8 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 	kept := r
 	if p.opt.WillTopic {
 		kept = retained.WithWillOwner(r, p.origin)
+	} else if p.opt.LateWill != nil {
+		kept = p.opt.LateWill.Mark(r)
 	}
 	put, err := retained.Put(p.tenant, name, kept)
 	if err != nil {

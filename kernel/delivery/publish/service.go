@@ -12,6 +12,7 @@ package publish
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -136,4 +137,10 @@ func (s *Service) AwaitLease(ctx context.Context) error {
 	}
 	s.cfg.Transient.AwaitFilters(ctx.Done())
 	return ctx.Err()
+}
+
+// BlockedWithin reports whether an alarm blocks publishes, or has done so in the last d.
+func (s *Service) BlockedWithin(d time.Duration) bool {
+	alarms := s.cfg.Alarms.Load()
+	return alarms.Any() || time.Since(alarms.Cleared) < d
 }

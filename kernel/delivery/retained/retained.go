@@ -49,14 +49,15 @@ type Config struct {
 
 // Service is a node's access to retained messages. It is safe for concurrent use.
 type Service struct {
-	cfg     Config
-	budget  *Budget
-	ctx     context.Context
-	cancel  context.CancelFunc
-	unwatch func()
-	stores  *leader.Terms[*indexer]
-	written duplicate.Filter // see isRetry
-	started int64            // in Unix milliseconds; see noteIDs
+	cfg      Config
+	budget   *Budget
+	ctx      context.Context
+	cancel   context.CancelFunc
+	unwatch  func()
+	stores   *leader.Terms[*indexer]
+	written  duplicate.Filter // see isRetry
+	started  int64            // in Unix milliseconds; see noteIDs
+	statuses recentStatuses
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -75,6 +76,7 @@ func New(cfg Config) *Service {
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnKV(func(group uint32, index uint64, written []kernel.KV) {
 		s.noteIDs(written)
+		s.statuses.observe(written)
 		if ix := s.store(group); ix != nil {
 			ix.apply(index, written)
 		}
@@ -89,6 +91,10 @@ func (s *Service) checkPut(loc kernel.Location, a *datagroup.Append, mayPostpone
 	if s.isRetry(a.Puts, a.Key.ID) {
 		return true, nil
 	}
+	if s.statuses.observe(a.Puts) {
+		return false, ErrWillSuperseded
+	}
+
 	ix := s.store(loc.Group)
 	if ix == nil {
 		return false, nil

@@ -32,6 +32,8 @@ type Snapshot struct {
 	Replicas State
 	// Leader is on while the node has had no lease for several seconds.
 	Leader State
+	// Cleared is when the last alarm that blocked publishes ended. It is zero if none has.
+	Cleared time.Time
 }
 
 // Any reports whether an alarm is on.
@@ -84,6 +86,9 @@ func (m *Monitor) Update(fn func(*Snapshot)) {
 	m.mu.Lock()
 	next := *m.now.Load()
 	fn(&next)
+	if m.now.Load().Any() && !next.Any() {
+		next.Cleared = time.Now()
+	}
 	m.now.Store(&next)
 	m.mu.Unlock()
 	select {

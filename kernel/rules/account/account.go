@@ -155,12 +155,15 @@ func (a *Account) Charge(k Kind, n int64) error {
 // refusalMark ends the text of every refusal.
 const refusalMark = "(vhost limit " + kernel.QuotaMemory + ")"
 
+// shortageReason precedes refusalMark in a refusal that the tenant's quota did not cause.
+const shortageReason = "the node has no more for it"
+
 // Refuse counts and returns the refusal of n bytes, for a caller that has compared them with Room.
 func (a *Account) Refuse(k Kind, n int64) error {
 	a.refused.Add(1)
 	a.ledger.refused.Store(a)
 	u := a.Usage()
-	reason := "the node has no more for it"
+	reason := shortageReason
 	if n > a.quotaRoom(k) {
 		reason = "its quota is " + formatBytes(u.Quota)
 	}
@@ -174,6 +177,11 @@ func (a *Account) Refuse(k Kind, n int64) error {
 func IsRefusal(err error) bool {
 	e, ok := errors.AsType[*kernel.Error](err)
 	return ok && e.Code == kernel.CodeLimit && strings.HasSuffix(e.Detail, refusalMark)
+}
+
+// IsShortage reports whether err is a refusal for lack of memory on a node, rather than for the tenant's quota.
+func IsShortage(err error) bool {
+	return IsRefusal(err) && strings.Contains(err.Error(), shortageReason+" "+refusalMark)
 }
 
 // Usage is a snapshot of an account. Sizes are in bytes.

@@ -136,6 +136,9 @@ func (r *Reader) PendingTopic(version byte) (topic []byte, alias int) {
 // Buffered returns the number of buffered bytes that Take has not returned.
 func (r *Reader) Buffered() int { return r.w - r.r }
 
+// Size returns the size of the buffer in bytes.
+func (r *Reader) Size() int { return len(r.buf) }
+
 // Pull removes all complete, empty-bodied packets with the given first byte from the
 // buffer and returns their number. Other packets keep their order. Pull invalidates the
 // slices returned by Take.

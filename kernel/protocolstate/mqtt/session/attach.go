@@ -180,6 +180,7 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		r.Attachment = req.Holder.Attachment
 		r.Will = req.Will
 		if r.Will.GetRetain() {
+			r.Will.Connection = r.Attachment.Connection
 			r.Will.SetAt = r.m.cfg.Now().UnixMilli()
 		}
 		r.WillAt = 0
@@ -232,6 +233,7 @@ func (r *record) vacate(ctx context.Context, req *sessionpb.AttachRequest) error
 	if req.Clean && r.exists() {
 		r.end()
 	}
+	r.retryLateWills()
 	if r.Ended || len(r.Outbox) > 0 {
 		if err := r.settle(); err != nil {
 			return err
@@ -278,6 +280,7 @@ func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*ke
 	defer m.detaching.Add(-1)
 
 	if busy && len(r.Outbox) > 0 {
+		r.markWillsLate()
 		err = r.commit()
 	} else if err = r.settle(); !r.failed {
 		err = nil // at most the removal has failed, which the sweeper repeats

@@ -1,30 +1,59 @@
 package session
 
 import (
+	"slices"
+	"time"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
-var errWillSuperseded = kernel.NewError(kernel.CodePrecondition,
-	"the client's node failed, and a later connection has since retained its status on the topic")
+// lateWillDelay is how long a late will still waits after an alarm. The statuses that the alarm has blocked are then
+// stored first, and do not race with the will on their way to the subscribers.
+const lateWillDelay = 2 * time.Second
 
-// checkLateWill returns errWillSuperseded if a retained will is obsolete. The will of a client whose
-// node has failed is due only seconds later. By then the device may be back under another client ID,
-// and the will would mark it as offline for as long as it stays connected.
-func (m *manager) checkLateWill(t *metacache.Tenant, w *sessionpb.Will) error {
-	if !w.Retain || w.LostConnection == 0 {
+var errWillBlocked = kernel.NewError(kernel.CodePressure, "an alarm is on, or has just ended")
+
+// markWillsLate records that the wills in the outbox are postponed. The caller commits the record.
+func (r *record) markWillsLate() {
+	for _, msg := range r.Outbox {
+		if msg.Will != nil {
+			msg.Will.Late = true
+		}
+	}
+}
+
+// retryLateWills makes the outbox due now if it has a retained will that was postponed and need not wait any longer.
+func (r *record) retryLateWills() {
+	isLate := func(msg *sessionpb.Message) bool { return lateWill(msg.Will) != nil }
+	if slices.ContainsFunc(r.Outbox, isLate) && !r.m.cfg.Publish.BlockedWithin(lateWillDelay) {
+		r.postpone(0)
+	}
+}
+
+// lateWill describes w if it is retained and was postponed, and otherwise returns nil. w may be nil.
+func lateWill(w *sessionpb.Will) *retained.LateWill {
+	if !w.GetRetain() || !w.Late {
 		return nil
 	}
+	return &retained.LateWill{Connection: kernel.ConnectionID(w.Connection), SetAt: w.SetAt}
+}
+
+// checkLateWill returns retained.ErrWillSuperseded if a will is obsolete, and CodePressure if it is too early to tell.
+func (m *manager) checkLateWill(t *metacache.Tenant, w *sessionpb.Will) error {
+	late := lateWill(w)
+	if late == nil {
+		return nil
+	}
+	if m.cfg.Publish.BlockedWithin(lateWillDelay) {
+		return errWillBlocked
+	}
+
 	list, _, err := m.cfg.Retained.Open(t, string(w.Topic)).Next(1, 1, func(int) bool { return true })
-	if len(list) == 0 {
-		return err
+	if len(list) > 0 && late.SupersededBy(&list[0].Record) {
+		return retained.ErrWillSuperseded
 	}
-	status := &list[0].Record
-	owner := retained.WillOwner(status)
-	if owner != 0 && owner != kernel.ConnectionID(w.LostConnection) && status.Timestamp >= w.SetAt {
-		return errWillSuperseded
-	}
-	return nil
+	return err
 }

@@ -85,6 +85,9 @@ func (r *record) enqueue(msg *sessionpb.Message) {
 	}
 	msg.Id = r.m.epochs.Add(1)
 	r.Outbox, r.dirty = append(r.Outbox, msg), true
+	if r.Failures > 0 {
+		r.markWillsLate()
+	}
 }
 
 // dropMessage removes the oldest message, and counts it as discarded unless err is nil.
@@ -121,6 +124,7 @@ func (r *record) flush() error {
 			continue
 		}
 		r.Failures++
+		r.markWillsLate()
 		if kernel.CodeOf(err) != kernel.CodeLimit { // a refusal by a limit is intended, and is no failure of the task
 			r.m.leader.TenantTasks(r.tenant).Report(outboxTask, err)
 		}
@@ -197,7 +201,7 @@ func (r *record) send(msg *sessionpb.Message) error {
 		}
 		defer c.Close()
 
-		p, rec = cfg.Publish.NewPublisher(c, done).Essential(), w.Record.Kernel()
+		p, rec = cfg.Publish.NewPublisher(c, done).Essential().FailFast(), w.Record.Kernel()
 		if w.Expiry > 0 {
 			at := strconv.AppendInt(nil, now+time.Duration(w.Expiry).Milliseconds(), 10)
 			rec.Headers = append(rec.Headers, kernel.Header{Key: kernel.HeaderExpiresAt, Value: at})
@@ -207,7 +211,8 @@ func (r *record) send(msg *sessionpb.Message) error {
 
 	rec.Timestamp = now
 	id := kernel.NewDedupID(binary.BigEndian.AppendUint64(r.key(), msg.Id))
-	if _, err := p.Send(string(msg.Topic), &rec, publish.Options{Retain: msg.Will.GetRetain(), ID: id}, 0); err != nil {
+	opt := publish.Options{Retain: msg.Will.GetRetain(), ID: id, LateWill: lateWill(msg.Will)}
+	if _, err := p.Send(string(msg.Topic), &rec, opt, 0); err != nil {
 		return err
 	}
 

@@ -160,7 +160,7 @@ func (r *record) advance() {
 
 	if r.abandoned() {
 		if r.Will != nil {
-			r.Will.LostConnection = r.Attachment.Connection
+			r.Will.Late = true
 		}
 		r.dropResumeState()
 		r.detach(reasonNodeFailure)

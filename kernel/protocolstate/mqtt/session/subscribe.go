@@ -57,6 +57,7 @@ type Subscribed struct {
 type Consumer interface {
 	Credit(n int)
 	SetCapacity(n int)
+	Stop()
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
 	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)

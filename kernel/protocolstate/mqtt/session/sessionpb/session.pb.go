@@ -452,19 +452,20 @@ func (x *Subscription) GetScope() []byte {
 }
 
 type Will struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Topic          []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Record         *kernelpb.Record       `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
-	Retain         bool                   `protobuf:"varint,3,opt,name=retain,proto3" json:"retain,omitempty"`
-	Delay          int64                  `protobuf:"varint,4,opt,name=delay,proto3" json:"delay,omitempty"`
-	Expiry         int64                  `protobuf:"varint,5,opt,name=expiry,proto3" json:"expiry,omitempty"`
-	Subject        []byte                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"` // an auth.Subject
-	Anonymous      bool                   `protobuf:"varint,7,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
-	Protocol       string                 `protobuf:"bytes,8,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	SetAt          int64                  `protobuf:"varint,20,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`                            // Unix milliseconds
-	LostConnection uint64                 `protobuf:"varint,21,opt,name=lost_connection,json=lostConnection,proto3" json:"lost_connection,omitempty"` // the connection that set it, once its process has ended
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Record        *kernelpb.Record       `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
+	Retain        bool                   `protobuf:"varint,3,opt,name=retain,proto3" json:"retain,omitempty"`
+	Delay         int64                  `protobuf:"varint,4,opt,name=delay,proto3" json:"delay,omitempty"`
+	Expiry        int64                  `protobuf:"varint,5,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	Subject       []byte                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"` // an auth.Subject
+	Anonymous     bool                   `protobuf:"varint,7,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
+	Protocol      string                 `protobuf:"bytes,8,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	SetAt         int64                  `protobuf:"varint,20,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"` // Unix milliseconds
+	Connection    uint64                 `protobuf:"varint,21,opt,name=connection,proto3" json:"connection,omitempty"`    // that set it; like set_at, only for a retained will
+	Late          bool                   `protobuf:"varint,22,opt,name=late,proto3" json:"late,omitempty"`                // an alarm or a failure has postponed it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Will) Reset() {
@@ -560,11 +561,18 @@ func (x *Will) GetSetAt() int64 {
 	return 0
 }
 
-func (x *Will) GetLostConnection() uint64 {
+func (x *Will) GetConnection() uint64 {
 	if x != nil {
-		return x.LostConnection
+		return x.Connection
 	}
 	return 0
+}
+
+func (x *Will) GetLate() bool {
+	if x != nil {
+		return x.Late
+	}
+	return false
 }
 
 // Message is a will or a presence event.
@@ -1712,7 +1720,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\x06number\x18\b \x01(\x05R\x06number\x12\x14\n" +
 	"\x05inbox\x18\t \x01(\bR\x05inbox\x12\x14\n" +
 	"\x05scope\x18\n" +
-	" \x01(\fR\x05scope\"\xa6\x02\n" +
+	" \x01(\fR\x05scope\"\xb1\x02\n" +
 	"\x04Will\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12.\n" +
 	"\x06record\x18\x02 \x01(\v2\x16.trivium.kernel.RecordR\x06record\x12\x16\n" +
@@ -1722,8 +1730,11 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\asubject\x18\x06 \x01(\fR\asubject\x12\x1c\n" +
 	"\tanonymous\x18\a \x01(\bR\tanonymous\x12\x1a\n" +
 	"\bprotocol\x18\b \x01(\tR\bprotocol\x12\x15\n" +
-	"\x06set_at\x18\x14 \x01(\x03R\x05setAt\x12'\n" +
-	"\x0flost_connection\x18\x15 \x01(\x04R\x0elostConnection\"p\n" +
+	"\x06set_at\x18\x14 \x01(\x03R\x05setAt\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x15 \x01(\x04R\n" +
+	"connection\x12\x12\n" +
+	"\x04late\x18\x16 \x01(\bR\x04late\"p\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04will\x18\x02 \x01(\v2\x15.trivium.session.WillR\x04will\x12\x14\n" +

@@ -1,0 +1,215 @@
+package mqtt
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// MQTT cannot tell a client to publish later. Closing its connection would publish its will and repeat its jobs at every
+// reconnect. So during a disk or memory alarm a publish with QoS 1 or 2 is blocked: the reader keeps it, and handles
+// nothing behind it but pings. The wait has two states:
+//
+//   - While the read buffer has room, the reader reads. It answers pings, and the keep alive applies.
+//   - Once the buffer is full, pings cannot be seen. The reader sends PINGRESP unasked, and only a failed write reveals
+//     a dead client.
+//
+// The wait ends with the alarm or with the connection. In the second case the publish is not answered, and no later
+// publish of the connection is stored, so the client can repeat them in order.
+
+const (
+	// blockedBytes is the estimated memory of a blocked connection's stack, reader state and publisher.
+	blockedBytes = 16 << 10
+	// blockedPingInterval is the longest time between unasked PINGRESP packets. Some clients wait only 3 s for one,
+	// whatever their keep alive.
+	blockedPingInterval = 2500 * time.Millisecond
+	// blockedShare is the most that a tenant may hold of a blockedBudget, as a multiple of what is free.
+	blockedShare = 4
+)
+
+var (
+	errBehindBlocked  = kernel.NewError(kernel.CodePressure, "an alarm has blocked an earlier publish")
+	errTooManyBlocked = newError(wire.ServerBusy, "too many publishes wait for the end of an alarm (an eighth of memory.limit)")
+)
+
+// blockedBudget limits the memory of a node's blocked connections. It is no account.Pool, whose budgets shrink to almost
+// nothing in a memory alarm, and are then needed by the consumers that can end it. It is safe for concurrent use.
+type blockedBudget struct {
+	mu   sync.Mutex
+	free int
+	held map[string]int // bytes by tenant
+}
+
+// reserve takes n bytes for a tenant, and reports whether it could.
+func (b *blockedBudget) reserve(tenant string, n int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if n > b.free || b.held[tenant] > blockedShare*(b.free-n) {
+		return false
+	}
+	b.free -= n
+	b.held[tenant] += n
+	return true
+}
+
+func (b *blockedBudget) release(tenant string, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.free += n
+	b.held[tenant] -= n
+	if b.held[tenant] == 0 {
+		delete(b.held, tenant)
+	}
+}
+
+// resourceAlarm reports whether a lack of disk space or memory blocks publishes.
+func (c *conn) resourceAlarm() bool {
+	s := c.client.Alarms()
+	return s.Disk.On || s.Memory.On || s.Replicas.On
+}
+
+// awaitAlarmEnd blocks a publish of size bytes until the alarm ends. It returns false if the connection has ended instead.
+func (c *conn) awaitAlarmEnd(size int) bool {
+	memory := blockedBytes + c.reader.Size()
+	if !c.reader.Oversized() {
+		memory += size // send has copied the publish
+	}
+	if !c.server.blocked.reserve(c.identity.Tenant, memory) {
+		c.warnLimit(errTooManyBlocked.Error(), "the connection is closed")
+		c.endBlocked(errTooManyBlocked)
+		return false
+	}
+	defer c.server.blocked.release(c.identity.Tenant, memory)
+
+	err := c.block()
+	switch {
+	case c.stopped.Load():
+		err = newError(wire.ServerShuttingDown, "server shutting down")
+	case c.taken.Load():
+		err = errTakenOver
+	case c.ended.Load():
+		err = errEnded
+	}
+	if err != nil {
+		c.endBlocked(err)
+		return false
+	}
+
+	c.in.now = kernel.Millis()
+	return true
+}
+
+// block keeps the connection alive until wakeBlocked is called or the connection ends.
+func (c *conn) block() error {
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	c.setUnblock(cancel)
+	defer c.setUnblock(nil)
+	if !c.resourceAlarm() || c.taken.Load() { // wakeBlocked came too early
+		return nil
+	}
+
+	if err := c.readWhileBlocked(ctx); err != nil {
+		return err
+	}
+
+	if c.keepAlive == 0 {
+		<-ctx.Done()
+		return nil
+	}
+	for kernel.Sleep(ctx, min(c.keepAlive/2, blockedPingInterval)) {
+		c.out.pingresp()
+	}
+	return nil
+}
+
+// readWhileBlocked reads and answers pings until ctx ends or no more can be read.
+func (c *conn) readWhileBlocked(ctx context.Context) error {
+	if c.reader.Oversized() { // reading would release the memory of the blocked packet
+		return nil
+	}
+
+	for {
+		c.answerBufferedPings()
+		c.lastInput = time.Now()
+		if err := c.net.SetReadDeadline(c.keepAliveDeadline(0)); err != nil {
+			return err
+		}
+		// ctx is checked after the deadline is set; see checkOpen.
+		if ctx.Err() != nil || c.reader.Buffered() >= maxReadAhead {
+			return nil
+		}
+
+		received := listener.Received(c.net)
+		_, err := c.reader.Fill()
+		switch {
+		case err == nil:
+		case errors.Is(err, wire.ErrBufferFull):
+			return nil
+		case !errors.Is(err, os.ErrDeadlineExceeded):
+			return err
+		case ctx.Err() == nil && listener.Received(c.net) == received: // a part of a TLS record counts as input
+			return newError(wire.KeepAliveTimeout, "keep alive timeout")
+		}
+	}
+}
+
+func (c *conn) setUnblock(cancel context.CancelFunc) {
+	c.alarms.Lock()
+	defer c.alarms.Unlock()
+	c.unblock = cancel
+}
+
+// wakeBlocked ends the wait of a blocked publish, if there is one. It may be called from any goroutine.
+func (c *conn) wakeBlocked() {
+	c.alarms.Lock()
+	defer c.alarms.Unlock()
+	if c.unblock != nil {
+		c.unblock()
+		_ = c.net.SetReadDeadline(past) // fails only if it is closed already
+	}
+}
+
+// endBlocked closes a connection whose publish is blocked. The reader still handles the buffered packets, which may be
+// acknowledgements, or a DISCONNECT that discards the will.
+func (c *conn) endBlocked(reason error) {
+	c.endedBlocked = true
+	for _, sub := range c.subscribers {
+		if sub.usesWindow() {
+			sub.consumer.Stop() // putBackShared would miss the deliveries to a closed sender
+		}
+	}
+
+	if e, ok := errors.AsType[*wire.Error](reason); ok {
+		c.end(e.Code, e.Text, e)
+		return
+	}
+	c.end(wire.Success, "", reason)
+}
+
+// putBackShared requeues the deliveries of shared subscriptions without counting them as failed, because their
+// acknowledgements may lie behind the blocked publish. Those sent with QoS 2 belong to the session; see abandon.
+func (s *sender) putBackShared() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, e := range s.win.slots {
+		if e.id != 0 && e.qos == 1 && e.subscriber.usesWindow() {
+			e.subscriber.consumer.Settle(kernel.PutBack, e.partition, e.offset, e.offset)
+		}
+	}
+	s.win.dropQueued(func(p *queued) bool {
+		if p.subscriber.usesWindow() {
+			p.subscriber.consumer.Settle(kernel.Cancel, p.partition, p.offset, p.offset)
+		}
+		return p.subscriber.usesWindow()
+	})
+}

@@ -1,0 +1,124 @@
+package mqtt
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// blockedPeer connects a client with a keep alive of 10 s during a disk alarm.
+func blockedPeer(t *testing.T, l Limits) (r *rig, p *peer, endAlarm func()) {
+	r = newRig(t, l)
+	r.node.alarms.Disk.On = true
+	r.node.onPublish = func(p published) (int, error) {
+		if p.by.Alarms().Any() {
+			return 0, &kernel.Error{Code: kernel.CodePressure}
+		}
+		p.done.Completed(p.token, kernel.Result{})
+		return 1, nil
+	}
+	req := v5("a")
+	req.KeepAlive = 10
+	p, _ = r.connect(req)
+
+	return r, p, func() {
+		r.node.mu.Lock()
+		r.node.alarms.Disk.On = false
+		r.node.mu.Unlock()
+		r.node.last.onAlarm()
+	}
+}
+
+func TestBlockedPublishWaitsWithoutPolling(t *testing.T) {
+	for qos, answer := range map[byte]byte{1: wire.Puback, 2: wire.Pubrec} {
+		synctest.Test(t, func(t *testing.T) {
+			r, p, endAlarm := blockedPeer(t, Limits{})
+
+			p.send(publishPacket(wire.V5, qos, 1, "t", "first"))
+			p.send(publishPacket(wire.V5, qos, 2, "t", "second"))
+			for range 100 {
+				time.Sleep(10 * time.Second)
+				p.quiet()
+			}
+			endAlarm()
+
+			p.wantAck(answer, 1, wire.Success)
+			p.wantAck(answer, 2, wire.Success)
+			if got := r.node.messages(); len(got) != 3 || string(got[1].rec.Value) != "first" {
+				t.Errorf("attempts with QoS %d: got %+v, want two for the first publish and one for the second", qos, got)
+			}
+		})
+	}
+}
+
+func TestBlockedClientGetsPingResponsesWhileItCannotBeRead(t *testing.T) {
+	behind := bytes.Repeat(publishPacket(wire.V5, 0, 0, "t", strings.Repeat("x", 1000)), 200)
+	for _, size := range []int{1, 1 << 20} {
+		synctest.Test(t, func(t *testing.T) {
+			_, p, endAlarm := blockedPeer(t, Limits{})
+			p.send(publishPacket(wire.V5, 1, 1, "t", strings.Repeat("x", size)))
+			_ = p.c.SetWriteDeadline(time.Time{})
+			go func() { _, _ = p.c.Write(behind) }()
+
+			for range 100 {
+				begin := time.Now()
+				p.want(wire.Pingresp)
+				if took := time.Since(begin); took > 3*time.Second {
+					t.Fatalf("PINGRESP: got it after %v, want at most 3 s", took)
+				}
+			}
+			endAlarm()
+
+			p.wantAck(wire.Puback, 1, wire.Success)
+		})
+	}
+}
+
+func TestBlockedPublishEndsWithItsConnection(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		size int
+		end  func(*rig, *peer)
+		code wire.Code
+	}{
+		{"silence", 1, func(*rig, *peer) {}, wire.KeepAliveTimeout},
+		{"takeover", 1, func(r *rig, _ *peer) { r.session("a").onTakeover() }, wire.SessionTakenOver},
+		{"unread takeover", 1 << 20, func(r *rig, _ *peer) { r.session("a").onTakeover() }, wire.SessionTakenOver},
+		{"shutdown", 1, func(r *rig, _ *peer) { r.node.last.end(errEnded) }, wire.ServerShuttingDown},
+		{"failed write", 1 << 20, func(_ *rig, p *peer) { _ = p.c.Close() }, wire.Success},
+		{"budget", 3 << 20, func(*rig, *peer) {}, wire.Success},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const budget = 2 << 20
+				r, p, _ := blockedPeer(t, Limits{BlockedTotal: budget})
+				p.send(publishPacket(wire.V5, 1, 1, "t", strings.Repeat("x", c.size)))
+				synctest.Wait()
+
+				c.end(r, p)
+
+				p.wantEnd(c.code)
+				r.wg.Wait()
+				if got := r.srv.blocked.free; got != budget {
+					t.Errorf("free budget: got %d, want %d", got, budget)
+				}
+			})
+		})
+	}
+}
+
+func TestOneTenantCannotUseUpTheBlockedBudget(t *testing.T) {
+	b := blockedBudget{free: 100, held: map[string]int{}}
+	for range 100 {
+		b.reserve("large", 1)
+	}
+
+	if !b.reserve("small", 10) {
+		t.Errorf("another tenant got a refusal with %d of 100 bytes free, want a tenth of the budget", b.free)
+	}
+}
