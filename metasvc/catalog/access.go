@@ -61,7 +61,7 @@ func (op DropTenant) apply(s *State, res *Result) error {
 	each(s.bindings, prefix, func(b *Binding) { s.dropBinding(b, res) })
 	each(s.names, prefix, func(t *kernel.Topic) { s.dropTopic(t.ID, res) })
 	each(s.exchanges, prefix, func(x *kernel.Exchange) { s.dropExchange(x.Tenant, x.Name, res) })
-	s.dropPermissions(prefix, res, func(string) bool { return true })
+	s.dropPermissions(prefix, res)
 	each(s.policies, prefix, func(p *kernel.Policy) { _ = DropPolicy{p.Tenant, p.Name, p.Operator}.apply(s, res) })
 	s.tenantsCreated = s.tenantsCreated.Delete(op.Name)
 	return remove(&s.tenants, op.Name, op, res)
@@ -76,28 +76,26 @@ func (op PutUser) apply(s *State, res *Result) error {
 }
 
 func (op DropUser) apply(s *State, res *Result) error {
-	s.dropPermissions("", res, func(user string) bool { return user == op.Name })
+	// One command may drop thousands of users, so it must not read the permissions of the others.
+	s.Tenants(func(t *kernel.Tenant) {
+		_ = DropPermission{t.Name, op.Name}.apply(s, res)
+		s.TopicPermissionsOf(t.Name, op.Name, func(p *kernel.TopicPermission) {
+			_ = DropTopicPermission{p.Tenant, p.User, p.Exchange}.apply(s, res)
+		})
+		_ = DropRuleSet{t.Name, op.Name}.apply(s, res)
+	})
+
 	s.usersCreated = s.usersCreated.Delete(op.Name)
 	return remove(&s.users, op.Name, op, res)
 }
 
-// dropPermissions drops all kinds of permissions of the matching users under a key prefix.
-func (s *State) dropPermissions(prefix string, res *Result, match func(user string) bool) {
-	each(s.permissions, prefix, func(p *kernel.Permission) {
-		if match(p.User) {
-			_ = DropPermission{p.Tenant, p.User}.apply(s, res)
-		}
-	})
+// dropPermissions drops all kinds of permissions under a key prefix.
+func (s *State) dropPermissions(prefix string, res *Result) {
+	each(s.permissions, prefix, func(p *kernel.Permission) { _ = DropPermission{p.Tenant, p.User}.apply(s, res) })
 	each(s.topicPermissions, prefix, func(p *kernel.TopicPermission) {
-		if match(p.User) {
-			_ = DropTopicPermission{p.Tenant, p.User, p.Exchange}.apply(s, res)
-		}
+		_ = DropTopicPermission{p.Tenant, p.User, p.Exchange}.apply(s, res)
 	})
-	each(s.ruleSets, prefix, func(p *kernel.RuleSet) {
-		if match(p.User) {
-			_ = DropRuleSet{p.Tenant, p.User}.apply(s, res)
-		}
-	})
+	each(s.ruleSets, prefix, func(p *kernel.RuleSet) { _ = DropRuleSet{p.Tenant, p.User}.apply(s, res) })
 }
 
 // checkTenantAndUser checks that a permission's tenant and user exist.

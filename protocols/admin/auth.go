@@ -199,8 +199,12 @@ func (c *caller) checkVHost(vhost string) error {
 		}
 		return rest.NewError(http.StatusNotFound, "not_found", "vhost_not_found")
 	}
-	if c.hasAccess(vhost) || (reads && c.hasRole(api.RoleMonitoring)) {
+	if reads && c.hasRole(api.RoleMonitoring) {
 		return nil
+	}
+
+	if err := c.s.topology.MayEnter(c.user.Identity(vhost)); kernel.CodeOf(err) != kernel.CodeAccessRefused {
+		return err
 	}
 	return c.deny(users.Denial{
 		Tenant:     vhost,

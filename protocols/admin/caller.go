@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -43,6 +45,13 @@ type fields = map[string]any
 
 func (s *Server) newCaller(q *rest.Request) *caller {
 	return &caller{Request: q, s: s, ctx: q.Context()}
+}
+
+// warn adds a warning to the response, unless it is empty.
+func (c *caller) warn(text string) {
+	if text != "" {
+		c.Header().Set(api.WarningHeader, strings.ReplaceAll(url.PathEscape(text), "%20", " "))
+	}
 }
 
 // connect opens a broker connection with the user's permissions. The caller must close it.

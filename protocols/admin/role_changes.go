@@ -15,8 +15,9 @@ import (
 // changeRole changes a role atomically, and audits the result. edit may modify the role's list of permissions,
 // but not the slices of an element.
 func (c *caller) changeRole(name string, create bool, edit func(*kernel.Role) error) error {
-	var changed kernel.Role
+	var old, changed kernel.Role
 	err := c.s.broker.ChangeRole(c.ctx, name, create, func(role *kernel.Role) error {
+		old = *role
 		role.Rules = slices.Clone(role.Rules)
 		err := edit(role)
 		changed = *role
@@ -25,6 +26,7 @@ func (c *caller) changeRole(name string, create bool, edit func(*kernel.Role) er
 
 	if err == nil {
 		c.Audit(definitions.RoleFields(&changed))
+		c.warn(c.s.cfg.Configured.TopicService.RoleWarning(&old, &changed))
 	}
 	if kernel.CodeOf(err) == kernel.CodeNotFound {
 		return rest.ErrNotFound

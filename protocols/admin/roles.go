@@ -29,16 +29,21 @@ func putRole(c *caller, req *api.PutRoleRequest) (api.PutResult, error) {
 	}
 
 	c.Audit(definitions.RoleFields(&r))
-	_, missing := c.s.broker.Role(r.Name)
+	old, missing := c.s.broker.Role(r.Name)
 	if err := c.s.broker.PutRoles(c.ctx, []kernel.Role{r}); err != nil {
 		return api.PutResult{}, err
 	}
+
+	c.warn(c.s.cfg.Configured.TopicService.RoleWarning(&old, &r))
 	return api.PutResult{Created: missing != nil}, nil
 }
 
 func deleteRole(c *caller, req *api.NamePath) (api.NoContent, error) {
-	if _, err := c.s.broker.Role(req.Name); err != nil {
+	old, err := c.s.broker.Role(req.Name)
+	if err != nil {
 		return api.NoContent{}, rest.ErrNotFound
 	}
+
+	c.warn(c.s.cfg.Configured.TopicService.RoleWarning(&old, &kernel.Role{}))
 	return api.NoContent{}, c.s.broker.DropRole(c.ctx, req.Name)
 }

@@ -52,7 +52,13 @@ func deleteRules(c *caller, req *api.DeleteRulesRequest) (api.NoContent, error) 
 // changeRules changes the rules of a user atomically.
 func (c *caller) changeRules(path api.TenantUserPath, edit ruleEdit) error {
 	var refused error
-	change := users.RuleChange{Tenant: path.VHost, User: path.User, Edit: func(set *kernel.RuleSet) { refused = edit(set) }}
+	change := users.RuleChange{Tenant: path.VHost, User: path.User}
+	change.Edit = func(set *kernel.RuleSet) {
+		old := set.MQTT
+		refused = edit(set)
+		c.warn(c.s.cfg.Configured.TopicService.UserWarning(path.User, old, set.MQTT))
+	}
+
 	if err := c.s.broker.ChangeRules(c.ctx, change); err != nil {
 		return permissionError(err)
 	}

@@ -74,6 +74,8 @@ func putUser(c *caller, req *api.PutUserRequest) (api.PutResult, error) {
 	if err := c.s.broker.PutUser(c.ctx, spec); err != nil {
 		return api.PutResult{}, err
 	}
+
+	c.warn(c.s.broker.PasswordWarning(&spec))
 	return api.PutResult{Created: missing != nil}, nil
 }
 

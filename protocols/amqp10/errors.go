@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
@@ -80,3 +81,13 @@ func asError(err error) *wire.Error {
 type sessionError struct{ cause *wire.Error }
 
 func (e sessionError) Error() string { return e.cause.Error() }
+
+// closeIfUnanswered closes the connection if err says that a permission could not be checked, and reports whether it did.
+// Clients reconnect after a forced close, whereas they give up on a refused link or a rejected message.
+func (c *conn) closeIfUnanswered(err error) bool {
+	if !errors.Is(err, access.ErrUnanswered) {
+		return false
+	}
+	c.force(errorf(condForced, "%v", err))
+	return true
+}

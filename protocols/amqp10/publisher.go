@@ -444,6 +444,9 @@ func (m *message) refuse(err error) {
 	if m.settled {
 		l.s.countDiscard(err)
 	}
+	if l.s.c.closeIfUnanswered(err) {
+		return
+	}
 	if m.settled || targetIsGone || failure.Condition == condUnauthorized {
 		l.fail(failure)
 		return

@@ -349,6 +349,9 @@ func (s *session) onAttach(fields wire.Value) error {
 	}
 
 	s.c.recordError(event, err)
+	if s.c.closeIfUnanswered(err) {
+		return nil
+	}
 	if s.c.isDenial(err) {
 		s.end(asError(err))
 	} else {

@@ -18,7 +18,9 @@ func (c *conn) handleHeartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatR
 	key := c.groupKey(req.Group)
 	// A classic member of a KIP-848 group has no group leader that watches its topics, so each heartbeat looks them up.
 	if s, ok := c.srv.groups.Subscription(key, req.MemberID); ok {
-		c.srv.groups.SetTopics(key, req.MemberID, coordinator.Lookup(c.lookupPermitted).Resolve(s.Names))
+		if topics, err := c.resolve(coordinator.Subscription{Names: s.Names}); err == nil {
+			c.srv.groups.SetTopics(key, req.MemberID, topics)
+		}
 	}
 	resp.ErrorCode = int16(c.srv.groups.Heartbeat(key, req.MemberID, value(req.InstanceID), req.Generation))
 }

@@ -254,6 +254,11 @@ func (c *conn) postponeLogin(begin time.Time) { c.started = c.started.Add(time.S
 func (c *conn) queue(h header) (*reply, error) {
 	r := newReply(h.correlation)
 	r.key, r.version = h.key, h.version
+	if c.client != nil && h.key != keyProduce { // a batch gets a retriable code
+		r.access = c.client.access
+		r.unanswered = r.access.Unanswered()
+	}
+
 	c.waiting.Add(1)
 	select {
 	case c.pending <- r:

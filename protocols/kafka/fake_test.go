@@ -249,6 +249,8 @@ func (c *fakeClient) ChangeScramKeys(context.Context, string, []string, []kernel
 	return nil
 }
 func (c *fakeClient) ShareGroups(string) []topology.ShareGroupInfo { return nil }
+func (c *fakeClient) Unanswered() uint32                           { return 0 }
+func (c *fakeClient) UnansweredSince(uint32) error                 { return nil }
 func (c *fakeClient) HasTag(string) bool                           { return true }
 
 func (c *fakeClient) CreateTopic(_ context.Context, s topology.TopicSpec) (*kernel.Topic, error) {

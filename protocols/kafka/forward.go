@@ -69,6 +69,7 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 		return nil, err
 	}
 
+	unanswered := client.access.Unanswered()
 	r := newReply(h.correlation)
 	req, err := decode(h, rest)
 	if err == nil {
@@ -82,6 +83,9 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 
 	select {
 	case <-r.ready:
+		if err := client.access.UnansweredSince(unanswered); err != nil {
+			return nil, err
+		}
 		return r.resp.AppendTo(appendHeader(nil, h.correlation, r.resp.IsFlexible()))[4:], nil // without the size
 	case <-ctx.Done():
 		return nil, ctx.Err()

@@ -109,6 +109,8 @@ type authorizer interface {
 	AllowByCluster(op kernel.Operation, kind, name string) error
 	AllowMonitor(op kernel.Operation) error
 	AllowTag(tags ...string) error
+	Unanswered() uint32
+	UnansweredSince(before uint32) error
 }
 
 // userAdmin reads and changes the tenant's ACLs and all users' SCRAM keys. Its methods do not check permissions, so the

@@ -23,6 +23,11 @@ type reply struct {
 	raw  []byte        // an encoded frame without its size
 	late func(context.Context, *writer) error
 	end  bool // close the connection after this reply
+
+	// If access is set and a question about a permission goes unanswered during the request, the connection closes
+	// instead, and the client repeats the request. The response would lack topics, groups or offsets without saying so.
+	access     authorizer
+	unanswered uint32 // before the request
 }
 
 func newReply(correlation int32) *reply {
@@ -135,6 +140,12 @@ func (w *writer) next(ctx context.Context) (*reply, error) {
 }
 
 func (w *writer) respond(ctx context.Context, r *reply) error {
+	if r.access != nil {
+		if err := r.access.UnansweredSince(r.unanswered); err != nil {
+			return errors.Join(err, w.flush())
+		}
+	}
+
 	start := len(w.out)
 	switch {
 	case r.late != nil:

@@ -89,7 +89,9 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 		member == nil || *member == "" || len(*member) > maxShareMemberID {
 		return nil, newShareError(kerr.InvalidRequest, "the group ID or member ID is invalid")
 	}
-	if c.client.access.AllowOperation(kernel.OpRead, topology.KindGroup, *group) != nil {
+	if err := c.client.access.AllowOperation(kernel.OpRead, topology.KindGroup, *group); kernel.UnavailableOrUnknown(err) {
+		return nil, newShareError(kerr.ShareSessionNotFound, "%v", err) // the client opens another session
+	} else if err != nil {
 		return nil, newShareError(kerr.GroupAuthorizationFailed, "access to group '%s' refused", *group)
 	}
 

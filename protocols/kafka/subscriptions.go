@@ -53,8 +53,10 @@ func (c *conn) lookupPermitted(k string) (coordinator.Topic, bool) {
 }
 
 // resolve returns the existing topics of a subscription, sorted by name. Its regular expression
-// selects only topics that the user may read. It fails if the expression is invalid or too costly.
+// selects only topics that the user may read. It fails if the expression is invalid or too costly, and with
+// CodeUnavailable if a permission cannot be checked.
 func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) {
+	unanswered := c.client.access.Unanswered()
 	names := s.Names
 	if s.Regex != "" {
 		matched, err := c.srv.regexes.match(c.client, s.Regex)
@@ -72,7 +74,8 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 		names = slices.Compact(names)
 	}
 
-	return coordinator.Lookup(c.lookupPermitted).Resolve(names), nil
+	topics := coordinator.Lookup(c.lookupPermitted).Resolve(names)
+	return topics, c.client.access.UnansweredSince(unanswered)
 }
 
 // regexCache holds the topic names that regular expressions match, so that the members of a group
@@ -109,7 +112,13 @@ func (c *regexCache) match(client *client, pattern string) ([]string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if start := time.Now(); !start.Before(r.until) {
-		r.names, r.err = matchTopics(pattern, client.topics.Topics())
+		unanswered := client.access.Unanswered()
+		topics := client.topics.Topics()
+		if err := client.access.UnansweredSince(unanswered); err != nil {
+			return nil, err
+		}
+
+		r.names, r.err = matchTopics(pattern, topics)
 		r.until = time.Now().Add(min(max(regexRefresh, regexRestFactor*time.Since(start)), maxRegexRefresh))
 		c.account(key, r, len(r.names))
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -47,7 +48,7 @@ type ack struct {
 	mustResend bool
 	retained   bool
 	queueFull  bool // code was caused by a full queue
-	// blocked says that an alarm is the reason for mustResend.
+	// blocked says that an alarm, or a permission that cannot be checked, is the reason for mustResend.
 	blocked bool
 	// duplicate marks a repeat of a QoS 2 publish on this connection. A duplicate is not passed to the kernel. It gets
 	// the result of the original, which has hasDuplicate set.
@@ -143,7 +144,7 @@ func (a *ackQueue) complete(token uint64, err error) {
 		if err != nil {
 			e.code = publishReason(err)
 			e.mustResend = mustResend(err)
-			e.blocked = kernel.CodeOf(err) == kernel.CodePressure
+			e.blocked = kernel.CodeOf(err) == kernel.CodePressure || errors.Is(err, access.ErrUnanswered)
 			e.queueFull = errors.Is(err, kernel.ErrQueueFull)
 		}
 	}

@@ -236,7 +236,7 @@ func (c *conn) Flush() {
 	switch bad := c.releaseAcks(); {
 	case bad.id == 0:
 	case bad.blocked:
-		c.end(wire.ServerBusy, "publishing is blocked by an alarm or a missing majority; publish again later", errBlocked)
+		c.end(wire.ServerBusy, "publishing is blocked by an alarm or an outage; publish again later", errBlocked)
 	case bad.mustResend:
 		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown", errOutcomeUnknown)
 	default:

@@ -37,6 +37,7 @@ type client struct {
 	tenant         string // the selected tenant, or empty
 	http           *http.Client
 	preview        *accessPreview // nil unless the command may take rights away
+	warning        string         // the last one printed; a change repeats that of its dry run
 	hasFlags       bool           // the address and the login come from the common flags, so errors may name those flags
 }
 
@@ -183,6 +184,11 @@ func (c *client) send(call api.Call) (*http.Response, error) {
 		defer resp.Body.Close()
 		payload, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponse)) // the status is enough
 		return nil, c.newAPIError(resp, payload)
+	}
+
+	if warning, _ := url.PathUnescape(resp.Header.Get(api.WarningHeader)); warning != "" && warning != c.warning {
+		c.warning = warning
+		printWarning(warning)
 	}
 	return resp, nil
 }

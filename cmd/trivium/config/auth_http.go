@@ -35,8 +35,8 @@ type AuthHTTP struct {
 	UserBody  JSONObject `key:"user_body" secret:"yes" about:"JSON ''object'' that the emqx format sends to user_path; empty sends clientid, username and password"`
 	TopicBody JSONObject `key:"topic_body" secret:"yes" about:"JSON ''object'' that the emqx format sends to topic_path; empty sends clientid, username, topic and action"`
 
-	Timeout      time.Duration `key:"timeout" default:"5s" min:"100ms" max:"1m" about:"timeout of a request to the HTTP backend, after which the login or operation is refused"`
-	CacheTTL     time.Duration `key:"cache_ttl" default:"1m" min:"1s" max:"24h" about:"how long an answer of the HTTP backend is used"`
+	Timeout      time.Duration `key:"timeout" default:"5s" min:"100ms" max:"1m" about:"timeout of a request to the HTTP backend, after which it counts as unanswered"`
+	CacheTTL     time.Duration `key:"cache_ttl" default:"1m" min:"1s" max:"24h" about:"how long a permission from the HTTP backend is used, and a login while the backend does not answer"`
 	CacheEntries int           `key:"cache_entries" advanced:"true" default:"100000" min:"100" max:"100000000" about:"maximum cached answers of the HTTP backend"`
 }
 

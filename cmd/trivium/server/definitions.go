@@ -45,6 +45,11 @@ func (p *process) configuredNames() definitions.Configured {
 	for _, issuer := range c.Issuers() {
 		names.Roles = append(names.Roles, issuer.Roles...)
 	}
+
+	names.Roles = append(names.Roles, c.AuthHTTP.Roles...)
+	if c.AuthHTTP.TopicPath != "" {
+		names.TopicService = definitions.TopicService{Name: c.AuthHTTP.Name, Roles: c.AuthHTTP.Roles}
+	}
 	return names
 }
 

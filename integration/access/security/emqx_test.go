@@ -228,17 +228,20 @@ func TestEMQXOutageLosesNoPublishSubscriptionOrWill(t *testing.T) {
 	f.topicsFail.Store(true)
 	packet, _, _ := (&wire.Frame{Version: wire.V5, QoS: 1, ID: 1, Topic: []byte("dev/d2/state"), Payload: []byte("held")}).Append(nil)
 	wiretest.Open(t, f.MQTT, deviceLogin("d2", "d2")).Send(packet)
-	wait.AtLeast(t, "questions, which are repeated each second", 5, func() int { return len(f.questions()) })
+	wait.AtLeast(t, "questions, which are repeated", 9, func() int { return len(f.questions()) })
 	device.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
 	root.WantMessages(false, "gone")
 	root.Publish("dev/d1/cmd", "stored")
-	wiretest.Open(t, f.MQTT, deviceLogin("d1", "d1")).Want(wire.Disconnect)
+	first, _, err := wiretest.Open(t, f.MQTT, deviceLogin("d1", "d1")).ReadPacket()
+	if first>>4 != wire.Disconnect && err != io.EOF {
+		t.Errorf("resuming the session: got the packet %#x and %v, want the connection closed", first, err)
+	}
 	wait.Contains(t, "problems", "status 503", func() string { return f.API().Must(t, "GET", "problems", nil) })
 	f.topicsFail.Store(false)
 
 	root.WantMessages(false, "held")
 	wait.Contains(t, "the first packet of the resumed session", "stored", func() string {
-		_, body := wiretest.Open(t, f.MQTT, deviceLogin("d1", "d1")).Next()
+		_, body, _ := wiretest.Open(t, f.MQTT, deviceLogin("d1", "d1")).ReadPacket() // a closed connection has none
 		return string(body)
 	})
 }

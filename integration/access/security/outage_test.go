@@ -1,26 +1,34 @@
 package security
 
 import (
+	"errors"
+	"fmt"
 	"net/url"
-	"sync/atomic"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
+	"github.com/eclipse/paho.mqtt.golang/packets"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// startFailingBackend starts a node whose HTTP backend allows everything, but fails the first
-// question for which fails is true.
+// startFailingBackend starts a node whose HTTP backend allows everything, but fails the questions for which fails is
+// true. It does so from the first such question for longer than the node repeats one.
 func startFailingBackend(t *testing.T, fails func(url.Values) bool) (*harness.Broker, *amqp.Channel) {
-	var failed atomic.Bool
+	firstFailure := sync.OnceValue(time.Now)
 	_, args := harness.StartAuthService(t, func(_ string, v url.Values) string {
-		if fails(v) && !failed.Swap(true) {
+		if fails(v) && time.Since(firstFailure()) < 4*time.Second {
 			return "maintenance"
 		}
 		return "allow"
@@ -133,13 +141,79 @@ func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 	}
 }
 
-func TestMQTT3PublishIsNotAcknowledgedIfItsPermissionIsUnknown(t *testing.T) {
+func TestPublishIsStoredIfItIsAcknowledgedAfterAnUnansweredQuestion(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
-	b, _ := startFailingBackend(t, func(v url.Values) bool { return v.Get("routing_key") == "state" })
-	c := b.DialMQTT(t, "app", as("app", "secret"))
-	sent := c.Publish("state", 1, false, "m")
-	if sent.WaitTimeout(harness.Timeout) && sent.Error() == nil {
-		t.Error("publish: got a PUBACK, want the connection closed")
+	for _, version := range []byte{wire.V311, wire.V5} {
+		b, ch := startFailingBackend(t, func(v url.Values) bool { return v.Get("routing_key") == "state" })
+		harness.Declare(t, ch, "readings", "state")
+		login := deviceLogin("d1", "d1")
+		login.Version = version
+
+		code := wiretest.Open(t, b.MQTT, login).Publish("state", "m")
+
+		if _, found, err := ch.Get("readings", true); code != wire.Success || !found {
+			t.Errorf("version %d: got %#x, stored = %t and %v; want success and a message", version, code, found, err)
+		}
 	}
+}
+
+func TestUnansweredQuestionEndsARequestSoThatTheClientRetries(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	_, args := harness.StartAuthService(t, func(path string, v url.Values) string {
+		isUnknownTenant := path == "vhost" && v.Get("username") == "outsider"
+		if isUnknownTenant || strings.HasPrefix(v.Get("name"), "unknown") || v.Get("routing_key") == "unknown.#" {
+			return "maintenance"
+		}
+		return "allow"
+	})
+	b := harness.Start(t, append(args, "--auth-http-timeout", "1s")...)
+	_, admin := b.DialAMQP(t)
+	harness.Declare(t, admin, "unknown")
+
+	for _, filter := range []string{"unknown/#", "unknown", "$share/g/unknown", "$queue/unknown"} {
+		sent := b.DialMQTT(t, filter, as("mqtt", "p")).Subscribe(filter, 1, nil)
+		if !sent.WaitTimeout(harness.Timeout) || sent.Error() == nil {
+			t.Errorf("subscription to %s: got no error, want the connection closed", filter)
+		}
+	}
+	if _, _, err := b.OpenMQTT("c", as("outsider", "p")); err == nil || errors.Is(err, packets.ErrorRefusedNotAuthorised) {
+		t.Errorf("entering a tenant: got %v, want a temporary error", err)
+	}
+	client(b.HTTP, "outsider", "p").Expect(t, 503, "POST", "publish/%2F?queue=unknown", "m")
+
+	conn, err := amqp.Dial("amqp://amqp:p@" + b.AMQP)
+	harness.Must(t, err)
+	defer conn.Close()
+	ch, err := conn.Channel()
+	harness.Must(t, err)
+	harness.Must(t, ch.Confirm(false))
+	confirm, err := ch.PublishWithDeferredConfirm("", "unknown-and-undeclared", false, false, amqp.Publishing{})
+	if err != nil || confirm.Wait() {
+		t.Errorf("publish that may create a queue: got an ack or the error %v, want a nack", err)
+	}
+	_, err = ch.Consume("unknown", "", false, false, false, false, nil)
+	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.InternalError {
+		t.Errorf("basic.consume: got %v, want the connection closed with 541", err)
+	}
+
+	_, session, err := b.OpenAMQP10(t, "amqp10", "p")
+	harness.Must(t, err)
+	_, err = session.NewReceiver(t.Context(), "/queues/unknown", nil)
+	contains(t, "attach", fmt.Sprint(err), "amqp:connection:forced")
+
+	kafka := b.DialKafka(t, kgo.RequestRetries(0), kgo.SASL(plain.Auth{User: "kafka", Pass: "p"}.AsMechanism()))
+	if got, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), kafka); err == nil {
+		t.Errorf("metadata of all topics: got %+v, want the connection closed", got.Topics)
+	}
+}
+
+func TestKafkaClientOutlastsAnUnansweredQuestion(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b, _ := startFailingBackend(t, func(v url.Values) bool { return v.Get("name") == "events" })
+	c := b.DialKafka(t, kgo.SASL(plain.Auth{User: "app", Pass: "p"}.AsMechanism()))
+
+	harness.Must(t, c.ProduceSync(t.Context(), &kgo.Record{Topic: "events"}).FirstErr())
 }

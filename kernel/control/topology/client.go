@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -34,6 +35,7 @@ type Client struct {
 	// hadMQTTRules is set once the user has had MQTT rules. It is never cleared, because a subscription that only those
 	// rules permitted can briefly outlive them, and MayReceive must keep checking its messages.
 	hadMQTTRules atomic.Bool
+	unanswered   atomic.Uint32 // see Unanswered
 	onDenial     atomic.Pointer[func(permission string, err error)]
 
 	ignoresTopicDenials bool   // see IgnoreTopicDenials
@@ -167,7 +169,12 @@ func (c *Client) call(fn func(context.Context) error) error {
 
 // change is a shorthand for Client.call with a single catalog transaction.
 func (c *Client) change(fn func(*change) error) error {
-	return c.call(func(ctx context.Context) error { return c.s.update(ctx, c.tenant, fn) })
+	answered := func(ch *change) error {
+		before := c.Unanswered()
+		err := fn(ch)
+		return cmp.Or(c.UnansweredSince(before), err)
+	}
+	return c.call(func(ctx context.Context) error { return c.s.update(ctx, c.tenant, answered) })
 }
 
 // ownedBy reports whether t, which may be nil, is an exclusive queue of a connection.

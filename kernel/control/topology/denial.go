@@ -35,7 +35,7 @@ func IsDeniedByRule(err error) bool {
 }
 
 // Enforce returns nil if a decision about the user allows. Otherwise it logs and counts the denial with its
-// rule, and returns CodeAccessRefused. The error may keep the strings of the decision. If an access.TopicAuthorizer
+// rule, and returns CodeAccessRefused. The error may keep the strings of the decision. If an access.Authorizer
 // has given no answer, Enforce reports no denial and returns access.ErrUnanswered.
 func (c *Client) Enforce(d access.Decision) error { return c.denied(c.refusal(d)) }
 
@@ -44,7 +44,7 @@ func (c *Client) refusal(d access.Decision) error {
 	if d.Allowed {
 		return nil
 	}
-	if d.Rule.Source == access.Unanswered {
+	if d.IsUnanswered() {
 		return access.ErrUnanswered
 	}
 	return &denial{error: c.refusalError(d), permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}

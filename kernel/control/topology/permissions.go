@@ -50,8 +50,21 @@ func (c *Client) Permissions() *Permissions {
 	if h.rights.HasMQTTRules() {
 		c.hadMQTTRules.Store(true)
 	}
+	h.rights.CountUnanswered(&c.unanswered)
 	c.rights.Store(h)
 	return h
+}
+
+// Unanswered returns how many questions about the client an access.Authorizer has left unanswered. The May methods report
+// false for those, so a request whose result depends on them must end with UnansweredSince.
+func (c *Client) Unanswered() uint32 { return c.unanswered.Load() }
+
+// UnansweredSince returns access.ErrUnanswered if the result of Unanswered is no longer before.
+func (c *Client) UnansweredSince(before uint32) error {
+	if c.Unanswered() != before {
+		return access.ErrUnanswered
+	}
+	return nil
 }
 
 // Rights returns the user's current permissions.

@@ -29,7 +29,10 @@ func (c *Client) Address(name string) (kernel.ShareGroupAddress, error) {
 	if err != nil {
 		return addr, err
 	}
-	return c.resolveQueue(c.s.view.State(), addr), nil
+
+	before := c.Unanswered()
+	addr = c.resolveQueue(c.s.view.State(), addr)
+	return addr, c.UnansweredSince(before)
 }
 
 // TopicOf returns the topic of an address, without checking permissions. Errors: CodeNotFound,

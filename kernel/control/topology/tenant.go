@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -38,7 +39,11 @@ func (s *Service) mayEnter(id kernel.Identity, clientID string) error {
 	if !s.HasTenant(id.Tenant) {
 		return NoTenant(id.Tenant)
 	}
-	if !s.view.Directory().MayEnter(id, clientID) {
+
+	switch d := s.view.Directory().Enter(id, clientID); {
+	case d.IsUnanswered():
+		return access.ErrUnanswered
+	case !d.Allowed:
 		return noAccess(id)
 	}
 	return nil

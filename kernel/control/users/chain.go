@@ -113,6 +113,8 @@ func (m *Manager) Login(ctx context.Context, c auth.Credentials) (Account, error
 			return Account{}, err
 		}
 	}
+
+	c.ForRequest = true
 	a, _, err := m.identify(ctx, &c)
 	return a, err
 }
@@ -243,7 +245,9 @@ func (m *Manager) externalError(err error, user string, remote net.Addr, repeate
 // verify authenticates credentials with a link, and applies its limits and the revocations.
 func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (kernel.Identity, error) {
 	claims, err := l.Authenticator.Authenticate(ctx, c)
-	if ctx.Err() == nil && !errors.Is(err, auth.ErrAbandoned) {
+	if err == nil {
+		m.reportAnswer(l, claims.Outage)
+	} else if ctx.Err() == nil && !errors.Is(err, auth.ErrAbandoned) {
 		m.reportAnswer(l, err)
 	}
 	if err != nil {

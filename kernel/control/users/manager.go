@@ -54,7 +54,7 @@ type Manager struct {
 	logins       *authenticator
 	chain        []*link
 	bootstrapped chan struct{}
-	hasAdmin     atomic.Bool // the configuration names an administrator
+	admin        atomic.Pointer[Admin] // nil unless the configuration names an administrator
 }
 
 // NewManager returns a manager that works until ctx ends. Client logins wait for Bootstrap.
@@ -137,7 +137,10 @@ func (m *Manager) Directory() *access.Directory { return m.cfg.View.Directory() 
 func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 	var u *kernel.User
 	var guestDisabled bool
-	m.hasAdmin.Store(admin.User != "")
+	if admin.User != "" {
+		m.admin.Store(&admin)
+	}
+
 	err := m.update(ctx, func(tx *controller.Tx) (err error) {
 		first := tx.State.Unclaimed()
 		if first {

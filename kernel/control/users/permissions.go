@@ -1,7 +1,6 @@
 package users
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -34,14 +33,7 @@ func (m *Manager) PutPermission(ctx context.Context, p kernel.Permission) error 
 
 // PutPermissions is PutPermission for several permissions in one commit. It puts all of them or none.
 func (m *Manager) PutPermissions(ctx context.Context, list []kernel.Permission) error {
-	ops := make([]catalog.Op, len(list))
-	for i, p := range list {
-		if err := CheckPatterns(p.Configure, p.Write, p.Read); err != nil {
-			return err
-		}
-		ops[i] = catalog.PutPermission{Permission: p}
-	}
-	return m.commit(ctx, ops...)
+	return m.ChangeAccess(ctx, &AccessChange{Permissions: list})
 }
 
 // DropPermission revokes a user's access to a tenant and closes the user's connections
@@ -70,14 +62,7 @@ func (m *Manager) PutTopicPermission(ctx context.Context, p kernel.TopicPermissi
 // PutTopicPermissions is PutTopicPermission for several permissions in one commit. It puts all of
 // them or none.
 func (m *Manager) PutTopicPermissions(ctx context.Context, list []kernel.TopicPermission) error {
-	ops := make([]catalog.Op, len(list))
-	for i, p := range list {
-		if err := cmp.Or(kernel.CheckName("exchange", p.Exchange), CheckPatterns(p.Write, p.Read)); err != nil {
-			return err
-		}
-		ops[i] = catalog.PutTopicPermission{Permission: p}
-	}
-	return m.commit(ctx, ops...)
+	return m.ChangeAccess(ctx, &AccessChange{TopicPermissions: list})
 }
 
 // DropTopicPermission removes a user's topic permission on an exchange, or on all if

@@ -23,15 +23,7 @@ func (m *Manager) RevokedIdentities() (list []kernel.Revocation) {
 // logins until RestoreIdentity. The identity need not have logged in. Errors: those of
 // CheckExternalUser.
 func (m *Manager) RevokeIdentity(ctx context.Context, user string) error {
-	if err := CheckExternalUser(user); err != nil {
-		return err
-	}
-	return m.update(ctx, func(tx *controller.Tx) error {
-		if r, ok := tx.State.Revocation(user); !ok || r.Lifted {
-			tx.Add(catalog.PutRevocation{User: user, Time: m.cfg.Now().UnixMilli()})
-		}
-		return nil
-	})
+	return m.ChangeAccess(ctx, &AccessChange{Revoked: []string{user}})
 }
 
 // RestoreIdentity lets a revoked identity log in again, with a token that was issued after the

@@ -39,14 +39,7 @@ func noRole(name string) error {
 // PutRoles creates or replaces roles in one commit. The change is durable on return and applies to
 // open connections immediately. Errors: those of CheckRole.
 func (m *Manager) PutRoles(ctx context.Context, roles []kernel.Role) error {
-	ops := make([]catalog.Op, len(roles))
-	for i := range roles {
-		if err := CheckRole(&roles[i]); err != nil {
-			return err
-		}
-		ops[i] = catalog.PutRole{Role: roles[i]}
-	}
-	return m.commit(ctx, ops...)
+	return m.ChangeAccess(ctx, &AccessChange{Roles: roles})
 }
 
 // ChangeRole changes a role atomically, and with create adds it if it does not exist. edit gets a copy of the role,

@@ -51,7 +51,7 @@ func (m *Manager) ChangeRules(ctx context.Context, changes ...RuleChange) error 
 	for len(changes) > 0 {
 		var done int
 		err := m.update(ctx, func(tx *controller.Tx) (err error) {
-			done, err = addRuleChanges(tx, changes)
+			done, err = addRuleChanges(tx, changes, ruleBatchBytes)
 			return err
 		})
 		if err != nil {
@@ -62,23 +62,23 @@ func (m *Manager) ChangeRules(ctx context.Context, changes ...RuleChange) error 
 	return nil
 }
 
-// addRuleChanges adds as many changes to tx as belong in one commit, and returns their number.
-func addRuleChanges(tx *controller.Tx, changes []RuleChange) (n int, err error) {
-	changed := make(map[[2]string]bool) // tx.State does not show them
-	for size := 0; n < len(changes) && size < ruleBatchBytes; n++ {
+// addRuleChanges adds changes to tx until they have maxBytes, and returns their number.
+func addRuleChanges(tx *controller.Tx, changes []RuleChange, maxBytes int) (n int, err error) {
+	changed := make(map[[2]string]kernel.RuleSet) // tx.State does not show them
+	for size := 0; n < len(changes) && size < maxBytes; n++ {
 		change := &changes[n]
 		key := [2]string{change.Tenant, change.User}
-		if changed[key] {
-			break
+		set, ok := changed[key]
+		if !ok {
+			set = ruleSetOf(tx.State, change.Tenant, change.User)
 		}
-		changed[key] = true
 
-		set := ruleSetOf(tx.State, change.Tenant, change.User)
 		change.Edit(&set)
 		if err := CheckRuleSet(&set); err != nil {
 			return 0, err
 		}
 
+		changed[key] = set
 		size += ruleSetBytes(&set)
 		if set.IsEmpty() {
 			tx.Add(catalog.DropRuleSet{Tenant: set.Tenant, User: set.User})

@@ -20,7 +20,7 @@ func (m *Manager) ChangeScramKeys(ctx context.Context, name string, deleted []st
 		return err
 	}
 
-	return m.update(ctx, func(tx *controller.Tx) error {
+	err := m.update(ctx, func(tx *controller.Tx) error {
 		u := kernel.User{Name: name}
 		if old, ok := tx.State.User(name); ok {
 			u = *old
@@ -43,6 +43,10 @@ func (m *Manager) ChangeScramKeys(ctx context.Context, name string, deleted []st
 		tx.Add(catalog.PutUser{User: u})
 		return nil
 	})
+	if err == nil && len(set) > 0 {
+		m.logPasswordWarning(ctx, m.PasswordWarning(&UserSpec{Name: name, NoPassword: true}))
+	}
+	return err
 }
 
 // withoutKey returns a copy of keys without that of a mechanism.

@@ -66,6 +66,12 @@ func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
 
 // PutUsers is PutUser for several users in one commit. It puts all of them or none.
 func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
+	return m.ChangeAccess(ctx, &AccessChange{Users: specs})
+}
+
+// prepareUsers validates specs and hashes their passwords. It returns a function that adds the users to a transaction,
+// whose earlier operations may create their roles.
+func (m *Manager) prepareUsers(specs []UserSpec) (func(*controller.Tx) error, error) {
 	users := make([]kernel.User, len(specs))
 	keep := make([]bool, len(specs))
 
@@ -87,10 +93,15 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 		})
 	}
 	if err := hashing.Wait(); err != nil {
-		return err
+		return nil, err
 	}
 
-	return m.update(ctx, func(tx *controller.Tx) error {
+	return func(tx *controller.Tx) error {
+		withRoles, err := tx.Outcome()
+		if err != nil {
+			return err
+		}
+
 		added := make(map[string]*kernel.User, len(users)) // tx.State does not show them
 		for i, u := range users {
 			old, ok := added[u.Name]
@@ -111,7 +122,7 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 			}
 
 			if roles := specs[i].Roles; roles != nil {
-				if err := checkRoles(tx.State, *roles); err != nil {
+				if err := checkRoles(withRoles, *roles); err != nil {
 					return err
 				}
 				u.Roles = slices.Compact(slices.Sorted(slices.Values(*roles)))
@@ -124,7 +135,7 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 			tx.Add(catalog.PutUser{User: u})
 		}
 		return nil
-	})
+	}, nil
 }
 
 // SetUserQuotas replaces a user's quotas by the result of change, which may be called more than
@@ -189,7 +200,7 @@ func (m *Manager) DropUser(ctx context.Context, name string) error {
 		if _, ok := tx.State.User(name); !ok {
 			return noUser(name)
 		}
-		m.orphanObjects(tx, name, true)
+		m.orphanObjects(tx, []string{name}, true)
 		tx.Add(catalog.DropUser{Name: name})
 		return nil
 	})
@@ -202,10 +213,16 @@ type Orphaner func(tx *controller.Tx, user *access.Departure)
 // OwnerLock returns the lock that the deletion of a user holds, for controller.Tx.
 func OwnerLock(user string) string { return "\x00owner\x00" + user }
 
-// orphanObjects takes a user's objects from it when tx deletes or disables that user.
-func (m *Manager) orphanObjects(tx *controller.Tx, user string, deleted bool) {
-	tx.Lock(OwnerLock(user))
-	departure := m.Directory().Next(tx.State).Departure(user, deleted)
+// orphanObjects takes their objects from the users that tx deletes or disables.
+func (m *Manager) orphanObjects(tx *controller.Tx, users []string, deleted bool) {
+	if len(users) == 0 {
+		return
+	}
+	for _, user := range users {
+		tx.Lock(OwnerLock(user))
+	}
+
+	departure := m.Directory().Next(tx.State).Departures(users, deleted)
 	for _, orphan := range m.cfg.Orphaners {
 		orphan(tx, departure)
 	}
@@ -283,7 +300,7 @@ func isBuiltInGuest(u *kernel.User) bool {
 // markGuestAsImported gives a copy of the built-in guest an ordinary hash if an administrator is
 // configured. Otherwise disableGuest would undo the import at the next start.
 func (m *Manager) markGuestAsImported(u *kernel.User) (err error) {
-	if m.hasAdmin.Load() && isBuiltInGuest(u) {
+	if m.admin.Load() != nil && isBuiltInGuest(u) {
 		u.Password, err = auth.HashPassword(auth.DefaultPassword)
 	}
 	return err
@@ -304,7 +321,7 @@ func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
 		return false
 	}
 
-	m.orphanObjects(tx, auth.DefaultUser, false)
+	m.orphanObjects(tx, []string{auth.DefaultUser}, false)
 	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
 	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
 		for _, tenant := range guestTenants(tx.State) {

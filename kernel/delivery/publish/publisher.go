@@ -262,7 +262,15 @@ func (p *Publisher) toExchange(
 
 	// A publish to a queue that nobody has declared may create a provisional queue; see Client.Provision. The
 	// message is then routed again, with the table that has the new queue.
-	if route.noQueue && !opt.Mandatory && p.client.May(kernel.Configure, topology.KindQueue, key) {
+	provisions := false
+	if route.noQueue && !opt.Mandatory {
+		d := p.client.Checker().Operation(kernel.Configure.Operation(), topology.KindQueue, key)
+		if d.IsUnanswered() {
+			return 0, p.client.Enforce(d)
+		}
+		provisions = d.Allowed
+	}
+	if provisions {
 		if err := p.client.Provision(key); err != nil {
 			return 0, err
 		}

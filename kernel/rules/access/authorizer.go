@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -62,7 +63,8 @@ type delegation struct {
 	to     Authorizer
 	until  time.Time
 	shared bool
-	owner  *Rights // records the unanswered questions
+	owner  *Rights        // records the unanswered questions
+	count  *atomic.Uint32 // may be nil
 }
 
 // asksAboutTopics reports whether a TopicAuthorizer decides about the MQTT topics that no rule names.
@@ -71,17 +73,12 @@ func (r *Rights) asksAboutTopics() bool { return r.Delegated() && r.onlyTopics }
 // askAboutTopic asks the TopicAuthorizer about an MQTT topic name or filter.
 func (r *Rights) askAboutTopic(act kernel.Action, name string) Decision {
 	n := Need{Permission: act.String(), Kind: KindMQTT, Name: name}
-	switch {
-	case r.ask(Question{Resource: ResourceMQTT, Action: act, Name: name}):
-		return n.decide(Rule{Source: Backend})
-	case r.Err() != nil:
-		return n.refuse(Unanswered)
-	}
-	return n.refuse(Backend)
+	return r.ask(n, Question{Resource: ResourceMQTT, Action: act, Name: name})
 }
 
-// ask adds the identity of r to a question, and passes the question to the Authorizer.
-func (r *Rights) ask(q Question) bool {
+// ask adds the identity of r to a question, and lets the Authorizer decide n by it. Once a question is unanswered, so is
+// every later refusal of r, because the missing answer might have allowed the request.
+func (r *Rights) ask(n Need, q Question) Decision {
 	q.User = r.id.Name()
 	q.Tags = strings.Join(r.id.Grant.Tags, " ")
 	q.Tenant = r.id.Tenant
@@ -92,8 +89,22 @@ func (r *Rights) ask(q Question) bool {
 	allowed, err := r.delegation.to.Decide(q, r.delegation.shared)
 	if err != nil {
 		r.delegation.owner.unanswered.Store(true)
+		if r.delegation.count != nil {
+			r.delegation.count.Add(1)
+		}
 	}
-	return allowed
+
+	if !allowed && r.delegation.owner.Err() != nil {
+		return n.refuse(Unanswered)
+	}
+	return Decision{Allowed: allowed, Need: n, Rule: Rule{Source: Backend}}
+}
+
+// CountUnanswered makes r add its unanswered questions to count. It must be called before r is used.
+func (r *Rights) CountUnanswered(count *atomic.Uint32) {
+	if r.Delegated() {
+		r.delegation.count = count
+	}
 }
 
 // ErrUnanswered is the error of a request about which an Authorizer has given no answer.

@@ -74,7 +74,7 @@ func (c Checker) topic(op kernel.Operation, name string) Decision {
 	var refusal Decision
 	for _, act := range actions {
 		d = c.leftByMQTT(r.byPattern(n, ResourceQueue, act), act)
-		if d.Allowed {
+		if d.Allowed || d.IsUnanswered() {
 			return d
 		}
 		if refusal.Rule.Source == NoRule {
@@ -147,7 +147,14 @@ func (c Checker) IsGuardedAsMQTT(name string) bool {
 // subscribers of an MQTT topic, that change would end the protection that unlessWithheld gives their
 // messages.
 func (c Checker) Keep(t *kernel.Topic) Decision {
-	if t.Auto && !HasLevels(t.Name) && c.Rights.Log(kernel.OpRead, t.Name).Allowed {
+	if !t.Auto || HasLevels(t.Name) {
+		return Decision{Allowed: true}
+	}
+
+	switch read := c.Rights.Log(kernel.OpRead, t.Name); {
+	case read.IsUnanswered():
+		return read
+	case read.Allowed:
 		return c.unlessWithheld(t.Name)
 	}
 	return Decision{Allowed: true}

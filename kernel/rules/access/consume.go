@@ -87,6 +87,9 @@ func (c Checker) UnlessGroupWithheld(addr kernel.ShareGroupAddress) Decision {
 		r.Resource(kernel.OpRead, kernel.ResourceGroup, addr.Group).Allowed {
 		return d
 	}
+	if r.Err() != nil {
+		return byName.Need.refuse(Unanswered)
+	}
 	return byName
 }
 

@@ -67,7 +67,7 @@ const (
 	Tag                           // the monitoring or administrator tag
 	Backend                       // an Authorizer
 	ShovelQueue                   // the queue of a shovel is closed
-	Unanswered                    // a TopicAuthorizer has given no answer
+	Unanswered                    // an Authorizer has given no answer
 )
 
 // Rule identifies the rule that has made a decision. The values that its fields point to must not be
@@ -155,6 +155,9 @@ func (d Decision) and(next func() Decision) Decision {
 	}
 	return d
 }
+
+// IsUnanswered reports whether d refuses only because an Authorizer has given no answer. That is not a denial.
+func (d Decision) IsUnanswered() bool { return !d.Allowed && d.Rule.Source == Unanswered }
 
 // decide returns the decision of a rule that has matched.
 func (n Need) decide(rule Rule) Decision {

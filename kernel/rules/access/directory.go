@@ -157,13 +157,13 @@ func (d *Directory) Revoked(id kernel.Identity) bool {
 	return ok && (!r.Lifted || r.Revision > id.Grant.Generation)
 }
 
-// MayEnter reports whether an identity may connect to its tenant. clientID may be empty. It may wait for an Authorizer.
-func (d *Directory) MayEnter(id kernel.Identity, clientID string) bool {
+// Enter decides whether an identity may connect to its tenant. clientID may be empty. It may wait for an Authorizer.
+func (d *Directory) Enter(id kernel.Identity, clientID string) Decision {
 	r := d.RightsOf(id, clientID)
 	if r.Delegated() {
-		return r.ask(Question{Resource: ResourceTenant})
+		return r.ask(Need{}, Question{Resource: ResourceTenant})
 	}
-	return r != nil
+	return Decision{Allowed: r != nil}
 }
 
 // Tags returns an identity's own tags and those of its roles. The result must not be modified.

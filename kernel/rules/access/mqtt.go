@@ -181,7 +181,7 @@ func (r *Rights) BindingKey(b kernel.Binding) (kernel.Binding, Decision) {
 	}
 
 	exact, ok := routing.AsFilterBinding(b)
-	if _, byRule := r.mqttRuleFor(kernel.Read, exact.Key); asKey.Allowed || !ok || !byRule {
+	if _, byRule := r.mqttRuleFor(kernel.Read, exact.Key); asKey.Allowed || asKey.IsUnanswered() || !ok || !byRule {
 		return b, asKey
 	}
 	return exact, r.MQTT(kernel.Read, exact.Key)
@@ -251,7 +251,7 @@ func (c Checker) PrivateSubscription(kind kernel.TopicKind, filter string) Decis
 			return d.Need.decide(rule)
 		}
 	}
-	if other := r.withoutMQTTRules(kernel.Read, filter); other.Allowed || other.Rule.Source == Unanswered {
+	if other := r.withoutMQTTRules(kernel.Read, filter); other.Allowed || other.IsUnanswered() {
 		return other
 	}
 	return d

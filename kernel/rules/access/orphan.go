@@ -15,7 +15,7 @@ import (
 // For example, alice has "deny read mqtt dev/1" and a binding of "dev/#". After alice is deleted, the binding
 // still omits "dev/1", whatever the rules of a new user named alice are.
 
-// maxOrphanBytes limits the copies of rules that the deletion of one user stores, so that the deletion always
+// maxOrphanBytes limits the copies of rules that one deletion of users stores, so that the deletion always
 // fits in one command.
 const maxOrphanBytes = 32 << 20
 
@@ -33,21 +33,30 @@ var denyAll = []kernel.Rule{{
 	),
 }}
 
-// Departure gives the objects of a local user their next owners when that user is deleted or disabled. Its methods
+// Departure gives the objects of local users their next owners when those users are deleted or disabled. Its methods
 // return any other owner unchanged. It is not safe for concurrent use.
 type Departure struct {
 	dir     *Directory // before the change
-	user    string
+	users   map[string]bool
 	deleted bool
 
-	declarers map[string]kernel.Owner // by tenant
-	bytes     int                     // of the owners so far
+	declarers map[authorKey]kernel.Owner
+	bytes     int // of the owners so far
 }
 
 // Departure returns the departure of a user from d. A user who is only disabled still owns the objects that
 // do not get a kept owner.
 func (d *Directory) Departure(user string, deleted bool) *Departure {
-	return &Departure{dir: d, user: user, deleted: deleted, declarers: map[string]kernel.Owner{}}
+	return d.Departures([]string{user}, deleted)
+}
+
+// Departures is Departure for several users in one command.
+func (d *Directory) Departures(users []string, deleted bool) *Departure {
+	p := &Departure{dir: d, users: map[string]bool{}, deleted: deleted, declarers: map[authorKey]kernel.Owner{}}
+	for _, user := range users {
+		p.users[user] = user != ""
+	}
+	return p
 }
 
 // DepartureTo returns the departure of an owner's user, if the change from d to next deletes that user.
@@ -60,14 +69,14 @@ func (d *Directory) DepartureTo(next *Directory, owner kernel.Owner) *Departure 
 	return d.Departure(owner.User(), true)
 }
 
-// Deletes reports whether owner is the departing user, and that user is deleted rather than disabled.
+// Deletes reports whether owner is a departing user, and that user is deleted rather than disabled.
 func (p *Departure) Deletes(owner kernel.Owner) bool {
-	return p.deleted && owner == kernel.NewOwner(p.user)
+	return p.deleted && p.users[owner.User()] && owner == kernel.NewOwner(owner.User())
 }
 
 // Transfer returns the next owner of an exchange log, a route or a local shovel in some tenants; see Directory.Keep.
 func (p *Departure) Transfer(owner kernel.Owner, tenants ...string) kernel.Owner {
-	if p.user == "" || owner.User() != p.user {
+	if !p.users[owner.User()] {
 		return owner
 	}
 
@@ -76,7 +85,7 @@ func (p *Departure) Transfer(owner kernel.Owner, tenants ...string) kernel.Owner
 	case ok:
 		return kept
 	case IsKept(owner): // the denials that end with the user do not fit
-		return Orphan(p.user, nil)
+		return Orphan(owner.User(), nil)
 	}
 	return p.Stop(owner)
 }
@@ -84,7 +93,7 @@ func (p *Departure) Transfer(owner kernel.Owner, tenants ...string) kernel.Owner
 // Stop returns the next owner of an object that stops with its user.
 func (p *Departure) Stop(owner kernel.Owner) kernel.Owner {
 	if p.Deletes(owner) {
-		return Orphan(p.user, nil)
+		return Orphan(owner.User(), nil)
 	}
 	return owner
 }
@@ -98,7 +107,7 @@ func (p *Departure) Binding(owner kernel.Owner, tenant string, b kernel.Binding,
 
 	fromMQTT := b.Exchange == kernel.ExchangeTopic
 	prefix := literalPrefix(b.Key)
-	rules := p.copyOf(tenant, fromMQTT, func(rule kernel.Rule) (part kernel.Rule) {
+	rules := p.copyOf(owner, tenant, fromMQTT, func(rule kernel.Rule) (part kernel.Rule) {
 		if byRule { // a pattern may have taken the place of the MQTT rule
 			part = kernel.Rule{Read: rule.Read, Topics: rule.Topics}
 		}
@@ -120,7 +129,7 @@ func (p *Departure) Binding(owner kernel.Owner, tenant string, b kernel.Binding,
 		}
 		return part
 	})
-	return p.charge(Orphan(p.user, rules))
+	return p.charge(Orphan(owner.User(), rules))
 }
 
 // literalPrefix returns a prefix of the routing keys of all topics that a filter or binding key matches. For
@@ -138,23 +147,24 @@ func (p *Departure) Declarer(owner kernel.Owner, tenant string) kernel.Owner {
 		return owner
 	}
 
-	next, ok := p.declarers[tenant]
+	next, ok := p.declarers[authorKey{owner, tenant}]
 	if !ok {
 		hasMQTTRules := p.dir.Author(owner, tenant).rules.HasMQTTRules()
-		next = Orphan(p.user, p.copyOf(tenant, hasMQTTRules, func(rule kernel.Rule) kernel.Rule {
+		next = Orphan(owner.User(), p.copyOf(owner, tenant, hasMQTTRules, func(rule kernel.Rule) kernel.Rule {
 			denials := slices.DeleteFunc(slices.Collect(rule.ACLs.All()), func(acl kernel.ACL) bool { return !acl.Deny })
 			return kernel.Rule{MQTT: rule.MQTT, ACLs: kernel.NewACLs(denials...)}
 		}))
-		p.declarers[tenant] = next
+		p.declarers[authorKey{owner, tenant}] = next
 	}
 	return p.charge(next)
 }
 
 // copyOf applies part to each of the user's rules in a tenant, and returns the results that are not empty.
 // With forMQTT, the MQTT rules of kernel.AnyUser allow as much for the copy as for the user.
-func (p *Departure) copyOf(tenant string, forMQTT bool, part func(kernel.Rule) kernel.Rule) (rules []kernel.Rule) {
+func (p *Departure) copyOf(owner kernel.Owner, tenant string, forMQTT bool, part func(kernel.Rule) kernel.Rule) []kernel.Rule {
+	var rules []kernel.Rule
 	givesAccess := false
-	for _, whole := range p.dir.copyRules(p.user, tenant) {
+	for _, whole := range p.dir.copyRules(owner.User(), tenant) {
 		rule := part(whole)
 		if rule.Read != "" || len(rule.MQTT)+rule.ACLs.Len() > 0 {
 			rule.Tenant = AnyTenant
@@ -163,7 +173,7 @@ func (p *Departure) copyOf(tenant string, forMQTT bool, part func(kernel.Rule) k
 		}
 	}
 
-	if forMQTT && !givesAccess && p.dir.Author(kernel.NewOwner(p.user), tenant).rules.hasAccess() {
+	if forMQTT && !givesAccess && p.dir.Author(owner, tenant).rules.hasAccess() {
 		rules = append(rules, kernel.Rule{Tenant: AnyTenant})
 	}
 	return rules
@@ -174,7 +184,7 @@ func (p *Departure) copyOf(tenant string, forMQTT bool, part func(kernel.Rule) k
 func (p *Departure) charge(owner kernel.Owner) kernel.Owner {
 	size := len(owner.Subject())
 	if size > maxKeptSubject || p.bytes+size > maxOrphanBytes {
-		return Orphan(p.user, denyAll)
+		return Orphan(owner.User(), denyAll)
 	}
 	p.bytes += size
 	return owner

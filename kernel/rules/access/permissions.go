@@ -21,8 +21,8 @@ func (r *Rights) byPattern(n Need, kind Resource, actions ...kernel.Action) Deci
 
 	for _, act := range actions {
 		if r.delegation != nil {
-			if r.ask(Question{Resource: kind, Action: act, Name: n.Name}) {
-				return n.decide(Rule{Source: Backend})
+			if d := r.ask(n, Question{Resource: kind, Action: act, Name: n.Name}); d.Allowed || d.IsUnanswered() {
+				return d
 			}
 			continue
 		}
@@ -84,8 +84,7 @@ func (r *Rights) byTopicPermission(n Need, act kernel.Action, key string, quote 
 	case r.all:
 		return n.decide(Rule{Source: Unrestricted})
 	case r.delegation != nil:
-		allowed := r.ask(Question{Resource: ResourceTopic, Action: act, Name: n.Exchange, Key: key})
-		return Decision{Allowed: allowed, Need: n, Rule: Rule{Source: Backend}}
+		return r.ask(n, Question{Resource: ResourceTopic, Action: act, Name: n.Exchange, Key: key})
 	}
 
 	usable := len(r.patterns) > 1 && r.byPattern(Need{Name: n.Exchange}, ResourceExchange, act).Allowed

@@ -55,6 +55,9 @@ func (c Checker) queueKey(key string) Decision {
 	if rule, found := r.aclFor(kernel.OpWrite, kernel.ResourceQueue, key); found {
 		return n.decide(rule)
 	}
+	if whole.IsUnanswered() {
+		return whole
+	}
 	return n.refuse(NoRule)
 }
 

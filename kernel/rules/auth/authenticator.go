@@ -32,6 +32,8 @@ type Credentials struct {
 	// if it will be derived from the user name.
 	HasSession bool
 	ClientID   string
+	// ForRequest is set if the login serves one HTTP request, and opens no connection.
+	ForRequest bool
 }
 
 // Bearer returns the text that may be a token: Token, or else Password.
@@ -65,6 +67,8 @@ type Claims struct {
 	// Expires and Credential are copied to the kernel.Grant.
 	Expires    time.Time
 	Credential any
+	// Outage is the failure of the provider if the claims are those of an earlier login, and is otherwise nil.
+	Outage error
 }
 
 // Link is an authenticator in the chain that all listeners use.

@@ -46,13 +46,13 @@ func TestLinkGrantsOnlyWhatIsAllowed(t *testing.T) {
 		}
 		for tenant, want := range map[string]bool{"/": true, "shop": true, "bank": false} {
 			id.Tenant = tenant
-			if got := d.MayEnter(id, ""); got != want {
+			if got := d.Enter(id, "").Allowed; got != want {
 				t.Errorf("may enter %s = %v, want %v", tenant, got, want)
 			}
 		}
 	}
 
-	if d.MayEnter(external(Allowed{}, Claims{Roles: []string{"device"}}), "") {
+	if d.Enter(external(Allowed{}, Claims{Roles: []string{"device"}}), "").Allowed {
 		t.Error("a link without allowed tenants grants access, want none")
 	}
 }

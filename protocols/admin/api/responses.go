@@ -6,6 +6,9 @@ import "github.com/trivium-mq/trivium/protocols/admin/definitions"
 // value, the server sends interim 102 responses in which it has the value "done/total".
 const ProgressHeader = "X-Progress"
 
+// WarningHeader has a percent-encoded warning about a change that has succeeded, but may not have the expected effect.
+const WarningHeader = "X-Warning"
+
 // NoContent is a response without a body. Its status is 204.
 type NoContent struct{}
 

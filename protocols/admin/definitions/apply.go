@@ -126,14 +126,28 @@ func describeProblems(problems []Problem) error {
 func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 	w := newWriter(importer)
 	defer w.close()
-	w.total = int64(len(p.configs))
-	for _, n := range p.Report().Objects {
-		w.total += int64(n)
-	}
+	w.total = p.size()
 
-	p.applyAccess(ctx, w)
+	p.importAccess(ctx, w)
+	p.applyUserQuotas(ctx, w)
+	p.applyObjects(ctx, w, p.declare)
+	return w.err
+}
+
+// size returns the number of planned objects.
+func (p *Plan) size() int64 {
+	total := len(p.configs)
+	for _, n := range p.Report().Objects {
+		total += n
+	}
+	return int64(total)
+}
+
+// applyObjects writes the policies, declarations and limits of the tenants. It leaves the declarations that follow the
+// policies to declareRest.
+func (p *Plan) applyObjects(ctx context.Context, w *writer, declareRest func(context.Context, *writer, *declarations)) {
 	if w.err != nil {
-		return w.err
+		return
 	}
 
 	// The file may have more queues than its own queue limit allows. So that limit is lifted here and set after the
@@ -150,35 +164,36 @@ func (p *Plan) Apply(ctx context.Context, importer Importer) error {
 	targets, rest := p.splitDeadLetterTargets()
 	p.declare(ctx, w, &targets)
 	p.applyPolicies(ctx, w)
-	p.declare(ctx, w, &rest)
+	declareRest(ctx, w, &rest)
 
 	ctx = context.WithoutCancel(ctx) // the limit must not stay lifted after a failure or a shutdown
 	for vhost, limits := range p.vhostLimits {
 		err := retry(ctx, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, p.withLimits(limits)) })
 		w.err = cmp.Or(w.err, withObject("vhost", vhost, err))
 	}
-	return w.err
 }
 
-// applyAccess writes each restriction before what it restricts: revocations before roles, and rules and topic
+// importAccess writes each restriction before what it restricts: revocations before roles, and rules and topic
 // permissions before permissions.
-func (p *Plan) applyAccess(ctx context.Context, w *writer) {
+func (p *Plan) importAccess(ctx context.Context, w *writer) {
 	for _, user := range p.revoked {
 		w.commit(ctx, "identity", user, func() error { return p.b.RevokeIdentity(ctx, user) })
 		w.finish("identity.revoke", fields{"name": user})
 	}
 	putAll(ctx, w, p.roles, p.b.PutRoles, "role.set", RoleFields)
 	putAll(ctx, w, p.users, p.b.PutUsers, "user.set", UserFields)
-	putAll(ctx, w, p.vhosts, p.b.Topology.PutTenants, "", func(*kernel.Tenant) fields { return nil })
-	putAll(ctx, w, p.mqttPermissions, p.putRules(replaceMQTT), "mqtt_permission.set", func(set *kernel.RuleSet) fields {
-		return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeMQTTRules(set.MQTT)}
-	})
+	p.applyTenants(ctx, w)
+	putAll(ctx, w, p.mqttPermissions, p.putRules(replaceMQTT), "mqtt_permission.set", mqttFields)
 	putAll(ctx, w, p.topicPermissions, p.b.PutTopicPermissions, "topic_permission.set", TopicPermissionFields)
-	putAll(ctx, w, p.acls, p.putRules(replaceACLs), "acl.set", func(set *kernel.RuleSet) fields {
-		return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeACLs(set.ACLs)}
-	})
+	putAll(ctx, w, p.acls, p.putRules(replaceACLs), "acl.set", aclFields)
 	putAll(ctx, w, p.permissions, p.b.PutPermissions, "permission.set", PermissionFields)
+}
 
+func (p *Plan) applyTenants(ctx context.Context, w *writer) {
+	putAll(ctx, w, p.vhosts, p.b.Topology.PutTenants, "", func(*kernel.Tenant) fields { return nil })
+}
+
+func (p *Plan) applyUserQuotas(ctx context.Context, w *writer) {
 	for _, q := range p.userQuotas {
 		scope := q.Scope()
 		w.commit(

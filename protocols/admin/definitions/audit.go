@@ -37,6 +37,14 @@ func TopicPermissionFields(p *kernel.TopicPermission) fields {
 	return fields{"tenant": p.Tenant, "name": p.User, "exchange": p.Exchange, "write": p.Write, "read": p.Read}
 }
 
+func mqttFields(set *kernel.RuleSet) fields {
+	return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeMQTTRules(set.MQTT)}
+}
+
+func aclFields(set *kernel.RuleSet) fields {
+	return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeACLs(set.ACLs)}
+}
+
 // PolicyFields returns the audit details of a policy.
 func PolicyFields(p *kernel.Policy) fields {
 	return fields{"tenant": p.Tenant, "name": p.Name, "pattern": p.Pattern, "definition": fieldtable.ObjectOf(p.Definition)}

@@ -113,8 +113,10 @@ type Changes struct {
 	cluster *document               // has only the objects in tenants, and those that belong to no tenant
 	tenants map[string]bool         // that the file names
 	logs    map[objectID]*logChange // by the topic or queue that has the settings
-	// successors are the changed users who must be administrators before another one is demoted.
-	successors []userEntry
+
+	plan        *Plan           // of the creations and updates
+	access      []*accessCommit // the commit of the roles and existing users, and then the batches of new users
+	replacement *replacement
 }
 
 // Compare compares a file with the cluster, and changes nothing. A field that a listed object omits means its
@@ -132,7 +134,8 @@ func Compare(ctx context.Context, b *Cluster, f *File, options Options) (*Change
 	c.findUnlisted(ctx, f)
 	c.sortChanges()
 	if !options.KeepOmitted {
-		c.preview(ctx, c.check(f))
+		c.plan = c.check(f)
+		c.preview(ctx, c.plan)
 	}
 
 	c.Confirmation = c.confirmation()

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/bridge"
+	"github.com/trivium-mq/trivium/protocols/bridge/remote"
 )
 
 func TestMain(m *testing.M) { brokertest.Main(m) }
@@ -48,9 +49,9 @@ topic_bindings: [{vhost: shop, source: events, destination: telemetry, destinati
 routes: [{vhost: shop, name: commands, topic: telemetry, template: a, user: app}]
 `
 
-func openCluster(t *testing.T) *Cluster {
+func openCluster(t testing.TB) *Cluster {
 	t.Helper()
-	bridges := bridge.New(bridge.Config{})
+	bridges := bridge.New(bridge.Config{Remote: remote.Dialer{}})
 	b := brokertest.Open(t, t.TempDir(), func(cfg *broker.Config) { cfg.Bridges = bridges })
 	return &Cluster{Broker: b, Shovels: bridges.Shovels, CheckGroupConfig: func(kernel.ConfigChange) error { return nil }}
 }
@@ -78,7 +79,7 @@ func connectTo(b *Cluster) func(string) (*broker.Conn, error) {
 	}
 }
 
-func compareText(t *testing.T, b *Cluster, text string, prune ...string) *Changes {
+func compareText(t testing.TB, b *Cluster, text string, prune ...string) *Changes {
 	t.Helper()
 	f, err := parseFile([]byte(text))
 	brokertest.Must(t, err)
@@ -94,7 +95,7 @@ func compareText(t *testing.T, b *Cluster, text string, prune ...string) *Change
 }
 
 // applyText applies a file, and checks that the cluster then does not differ from it.
-func applyText(t *testing.T, b *Cluster, text string, prune ...string) {
+func applyText(t testing.TB, b *Cluster, text string, prune ...string) {
 	t.Helper()
 	brokertest.Must(t, compareText(t, b, text, prune...).Apply(t.Context(), Importer{Connect: connectTo(b)}))
 

@@ -92,13 +92,12 @@ func (p *Plan) hasUser(name string) bool {
 	return err == nil || p.userNames[name]
 }
 
-// departureOf returns an access.Departure that turns owner into an orphan if its user does not exist, and otherwise
+// departureOf returns an access.Departure that turns owner into an orphan if its user will not exist, and otherwise
 // leaves owner unchanged. Call it after the rules of the file have been applied, because a name may have denials even
 // without a user.
 func (p *Plan) departureOf(owner kernel.Owner) *access.Departure {
-	user, dir := owner.User(), p.b.View.Directory()
-	_, exists := dir.User(user)
-	return dir.Departure(user, user != "" && !exists)
+	user := owner.User()
+	return p.b.View.Directory().Departure(user, user != "" && !p.hasUser(user))
 }
 
 // transferOwner checks the user of an imported exchange log, route or shovel, and returns its owner. An orphan's user

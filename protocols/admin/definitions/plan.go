@@ -141,8 +141,7 @@ func NewPlan(b *Cluster, f *File) *Plan {
 	return p
 }
 
-// newPlan validates the objects of d in dependency order. exact is false for an import, and true for a step of
-// applying a comparison.
+// newPlan validates the objects of d in dependency order. exact is false for an import, and true for a comparison.
 func newPlan(b *Cluster, d *draft, exact bool) *Plan {
 	f := &d.File
 	p := &Plan{
@@ -315,6 +314,10 @@ func (p *Plan) addUser(u *userEntry) error {
 	}
 	if !p.hasUser(u.Name) && slices.ContainsFunc([]*string{u.Password, u.Hash, &u.Bcrypt, &u.Mosquitto}, isRedacted) {
 		p.warn("user", "", u.Name, "it is created without a password, because the file has "+shovel.Redacted)
+	}
+
+	if warning := p.b.PasswordWarning(&spec); warning != "" {
+		p.warn("user", "", u.Name, warning)
 	}
 
 	spec.Quotas = kernel.Quotas(u.Limits)

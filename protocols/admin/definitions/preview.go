@@ -33,7 +33,9 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 	}
 
 	c.addReports(ctx, planned)
-	c.findSuccessors(planned)
+	c.warnOfRemovedRules()
+	c.planAccess(planned.Directory())
+	c.replacement = newReplacement(c, planned.Directory())
 	if name := planned.LostAdministrator(); name != "" {
 		c.protectAdministrator(name)
 	}
@@ -183,20 +185,6 @@ func (c *Changes) protectAdministrator(name string) {
 		isRole := change.id.kind == roleKind && slices.Contains(u.Roles, change.Name)
 		if isRole || change.id == (objectID{kind: userKind, name: name}) {
 			c.Changes[i].Impossible = "it would remove the last administrator; give a user with a password `tags: [administrator]`"
-		}
-	}
-}
-
-// findSuccessors fills c.successors if a user or a role loses the tag administrator.
-func (c *Changes) findSuccessors(planned *match.Planned) {
-	demotion := Difference{Field: "tags", Cluster: jsonText(kernel.TagAdministrator)}
-	if !slices.ContainsFunc(c.Changes, func(change Change) bool { return slices.Contains(change.Differences, demotion) }) {
-		return
-	}
-
-	for _, change := range c.Changes {
-		if change.id.kind == userKind && change.Action != Delete && planned.Directory().IsAdministrator(change.Name) {
-			c.successors = append(c.successors, *valueOf[userEntry](change.want))
 		}
 	}
 }

@@ -25,6 +25,7 @@ const MigrationPrefix = "migrate."
 type Configured struct {
 	Admin        string
 	Users, Roles []string
+	TopicService TopicService
 }
 
 // Unlisted is an object that only the cluster has.

@@ -103,7 +103,7 @@ func reset(o *object, names ...string) {
 func (c *Changes) keepHalted(have, want *object, name, warning string) {
 	if wanted := field(want.value, name); field(have.value, name).Bool() && !wanted.Bool() {
 		wanted.SetBool(true)
-		if !want.omits(name) {
+		if !c.options.KeepOmitted || !want.omits(name) {
 			c.file.report(false, want.problem(warning))
 		}
 	}

@@ -81,6 +81,7 @@ func (b *EMQX) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.Cla
 		Roles:     b.format.Roles,
 		OnlyRoles: b.cfg.TopicURL == "" && !a.superuser,
 		Expires:   a.loginEnds,
+		Outage:    a.outage,
 	}
 	if a.superuser {
 		claims.Credential = superuser{}
@@ -117,10 +118,11 @@ const maxExpireAt = 1e12
 // parseEMQX reads a response. Where EMQX would go on to its next authenticator, the answer denies, except for a
 // failure of the service.
 func parseEMQX(status int, body []byte) (answer, error) {
+	isBusy := status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
 	switch {
 	case status == http.StatusNoContent:
 		return answer{allowed: true}, nil
-	case status >= http.StatusBadRequest && status < http.StatusInternalServerError:
+	case status >= http.StatusBadRequest && status < http.StatusInternalServerError && !isBusy:
 		return answer{}, nil
 	case status != http.StatusOK:
 		return answer{}, fmt.Errorf("status %d", status)

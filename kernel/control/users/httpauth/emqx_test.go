@@ -23,6 +23,8 @@ func TestAnswersForEMQXAreReadAsDocumented(t *testing.T) {
 		{200, `{"result": "allow", "expire_at": 99999999999}`, "allow"},
 		{200, `{"result": "allow", "expire_at": 1767225600000}`, "unenforced"},
 		{200, `{"result": "allow", "acl": {}}`, "unenforced"},
+		{408, ``, "outage"},
+		{429, ``, "outage"},
 		{503, `{"result": "allow"}`, "outage"},
 		{200, `allow`, "outage"},
 	} {

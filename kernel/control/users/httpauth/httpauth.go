@@ -42,10 +42,17 @@ const (
 	sharedRest = 10 * time.Second
 	// maxBackground limits the requests for such callers.
 	maxBackground = 32
-	// failureRest is how long everything is denied to a client after a failed request. Otherwise a failed check could be
+	// failureRest is how long all questions about a client are unanswered after one was. Otherwise a failed check could be
 	// followed by a related check that the cache allows. That mix would look like a deliberate restriction and could
 	// narrow a stored subscription.
 	failureRest = time.Second
+	// briefTTL is how long a denied permission is cached, and how long an accepted login serves new connections while the
+	// service answers.
+	briefTTL = time.Second
+	// A client's failed request for a permission is repeated after firstRetry, and then after doubling pauses. No attempt
+	// begins later than maxRetryTime after the first, because the connection answers no pings meanwhile.
+	firstRetry   = 100 * time.Millisecond
+	maxRetryTime = 4 * time.Second
 )
 
 const formType = "application/x-www-form-urlencoded"
@@ -59,7 +66,7 @@ type Config struct {
 	Roots        *x509.CertPool // for HTTPS; nil means the system's
 	Timeout      time.Duration  // of a request, from when it is sent
 	CacheTTL     time.Duration
-	CacheEntries int // at least 1; an entry takes about 250 bytes
+	CacheEntries int // at least 1; an entry takes about 300 bytes
 	Log          zerolog.Logger
 	Tasks        *background.Reporter // gets the outcomes of requests for permissions; may be nil
 }
@@ -94,6 +101,8 @@ type answer struct {
 	superuser bool
 	loginEnds time.Time // zero for never
 	expires   time.Time // in the cache
+	received  time.Time
+	outage    error // see auth.Claims.Outage; nil in the cache
 }
 
 // A parser reads a response. The text of its error follows the words "responded with".
@@ -143,28 +152,40 @@ func hasPassword(c *auth.Credentials) bool {
 	return c.Password != "" && c.Token == "" && len(c.Chains) == 0 && kernel.CheckName("user", c.User) == nil
 }
 
-// login sends body to Config.UserURL, unless the answer is cached. It returns an error unless the answer allows.
+// login sends body to Config.UserURL, unless the login was accepted within briefTTL. An older answer serves until it expires,
+// but only HTTP requests, or while the service does not answer. login returns an error unless the answer allows.
 func (s *service) login(ctx context.Context, c *auth.Credentials, body string) (answer, error) {
 	if err := auth.ValidatePassword(c.Password); err != nil {
 		return answer{}, err
 	}
 
 	r := s.newRequest(c.User, s.cfg.UserURL, body)
-	if a, _ := s.cached(r); a.allowed && time.Now().Before(a.expires) {
+	if a, ok := s.acceptedLogin(r); ok && (c.ForRequest || time.Since(a.received) < briefTTL) {
 		return a, nil
 	}
 
 	a, err := s.sendLogin(ctx, r, auth.ClientAddr(c.Remote))
-	switch {
-	case errors.Is(err, auth.ErrUnenforced):
-		return answer{}, err
-	case err != nil:
-		return answer{}, loginFailure(err)
-	case !a.allowed: // not cached, so that guesses evict nothing
-		return answer{}, errors.New("the authentication service denied the login")
+	if err != nil && !errors.Is(err, auth.ErrUnenforced) {
+		last, ok := s.acceptedLogin(r)
+		if !ok || errors.Is(err, auth.ErrAbandoned) || errors.Is(ctx.Err(), context.Canceled) {
+			return answer{}, loginFailure(err)
+		}
+		last.outage = loginFailure(err)
+		return last, nil
+	}
+
+	if !a.allowed { // not cached, so that guesses evict nothing
+		s.answers.Remove(r.digest)
+		return answer{}, cmp.Or(err, errors.New("the authentication service denied the login"))
 	}
 	s.answers.Add(r.digest, a)
 	return a, nil
+}
+
+// acceptedLogin returns the cached answer to a login, unless it has expired.
+func (s *service) acceptedLogin(r request) (answer, bool) {
+	a, _ := s.cached(r)
+	return a, a.allowed && time.Now().Before(a.expires)
 }
 
 // loginFailure returns the error of a login about which the service has not decided.
@@ -191,7 +212,7 @@ func (s *service) decide(q *access.Question, r request, shared bool) (allowed bo
 	case known && time.Now().Before(last.expires):
 		return last.allowed, nil
 	case !shared:
-		allowed, err := s.fetch(r)
+		allowed, err := s.fetchWithRetries(r)
 		if err != nil {
 			s.failures.Add(client, time.Now())
 		}
@@ -212,6 +233,17 @@ func (s *service) decide(q *access.Question, r request, shared bool) (allowed bo
 	case <-time.After(sharedWait):
 		s.restUntil.Store(time.Now().Add(sharedRest).UnixNano())
 		return false, errNoAnswer
+	}
+}
+
+// fetchWithRetries is fetch for a client that waits, so that a brief failure of the service only delays it.
+func (s *service) fetchWithRetries(r request) (allowed bool, err error) {
+	deadline := time.Now().Add(min(s.cfg.Timeout, maxRetryTime))
+	for pause := firstRetry; ; pause *= 2 {
+		allowed, err = s.fetch(r)
+		if err == nil || time.Until(deadline) < pause || !kernel.Sleep(s.ctx, pause) {
+			return allowed, err
+		}
 	}
 }
 
@@ -263,7 +295,7 @@ func (s *service) fetch(r request) (allowed bool, err error) {
 
 		s.cfg.Tasks.Report(permissionTask, err)
 		if err != nil {
-			s.log.Warn().Err(err).Msg("failed to ask the authentication service for a permission; the operation is refused")
+			s.log.Warn().Err(err).Msg("failed to ask the authentication service for a permission; the operation is delayed")
 			return false, err
 		}
 		s.answers.Add(r.digest, a)
@@ -359,7 +391,11 @@ func (s *service) send(ctx context.Context, r request) (answer, error) {
 		return answer{}, fmt.Errorf("%s responded with %w", req.URL.Host, err)
 	}
 
-	a.expires = time.Now().Add(s.cfg.CacheTTL)
+	a.received = time.Now()
+	a.expires = a.received.Add(s.cfg.CacheTTL)
+	if !a.allowed {
+		a.expires = a.received.Add(briefTTL)
+	}
 	if !a.loginEnds.IsZero() && a.loginEnds.Before(a.expires) {
 		a.expires = a.loginEnds
 	}

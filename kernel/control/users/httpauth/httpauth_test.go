@@ -93,7 +93,7 @@ func TestRequestsHaveRabbitMQsParameters(t *testing.T) {
 	}
 }
 
-func TestFailuresDeny(t *testing.T) {
+func TestFailuresGrantNothing(t *testing.T) {
 	for name, service := range map[string]http.HandlerFunc{
 		"status":     func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "allow", http.StatusInternalServerError) },
 		"empty":      func(http.ResponseWriter, *http.Request) {},
@@ -137,7 +137,7 @@ func TestCacheIsBoundedAndComparesPasswords(t *testing.T) {
 
 	for _, password := range []string{"right", "right", "wrong"} {
 		if _, err := b.Authenticate(t.Context(),
-			&auth.Credentials{User: "u", Password: password}); (err == nil) != (password == "right") {
+			&auth.Credentials{User: "u", Password: password, ForRequest: true}); (err == nil) != (password == "right") {
 			t.Errorf("login with the %s password: error %v", password, err)
 		}
 		allows(b, readQueue, false)
@@ -257,6 +257,78 @@ func TestWaitForATurnEndsOnlyWhenTheServiceStopsResponding(t *testing.T) {
 		err = awaitTurn(t.Context(), b.service, auth.NewTurns[string](0), "u")
 		if took := time.Since(begin); err != errNoAnswer || took != 65*time.Second {
 			t.Errorf("got the error %v after %v, want errNoAnswer 5 s after the last response", err, took)
+		}
+	})
+}
+
+// scriptedService is an http.RoundTripper that responds with a body, which the test may change.
+type scriptedService struct{ body atomic.Value }
+
+func (s *scriptedService) RoundTrip(*http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(s.body.Load().(string)))}, nil
+}
+
+func newScriptedBackend(t *testing.T) (*RabbitMQ, *scriptedService) {
+	b, err := NewRabbitMQ(t.Context(), Config{Timeout: 5 * time.Second, CacheTTL: time.Minute, CacheEntries: 4})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s := &scriptedService{}
+	b.client.Transport = s
+	return b, s
+}
+
+func TestAcceptedLoginServesForASecondAndDuringAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, service := newScriptedBackend(t)
+		for i, step := range []struct {
+			pause      time.Duration
+			body       string
+			forRequest bool
+			want       string
+		}{
+			{0, "allow", false, "accepted"},
+			{time.Second / 2, "deny", false, "accepted"},
+			{time.Second, "deny", true, "accepted"},
+			{0, "error", false, "accepted"},
+			{0, "deny", false, "denied"},
+			{0, "error", false, "unanswered"},
+			{0, "allow", false, "accepted"},
+			{59 * time.Second, "error", false, "accepted"},
+			{time.Second, "error", false, "unanswered"},
+		} {
+			time.Sleep(step.pause)
+			service.body.Store(step.body)
+
+			_, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: "p", ForRequest: step.forRequest})
+
+			got := "denied"
+			if err == nil {
+				got = "accepted"
+			} else if kernel.CodeOf(err) == kernel.CodeUnavailable {
+				got = "unanswered"
+			}
+			if got != step.want {
+				t.Errorf("login %d: got %s, want %s", i, got, step.want)
+			}
+		}
+	})
+}
+
+func TestDenialIsCachedForASecondAndABriefFailureIsWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, service := newScriptedBackend(t)
+		service.body.Store("deny")
+		allows(b, readQueue, false)
+
+		service.body.Store("error")
+		time.AfterFunc(3*time.Second, func() { service.body.Store("allow") })
+		cached := allows(b, readQueue, false)
+		time.Sleep(time.Second)
+
+		if later := allows(b, readQueue, false); cached || !later {
+			t.Errorf("permission at once and after a second: got %t and %t, want false and true", cached, later)
 		}
 	})
 }

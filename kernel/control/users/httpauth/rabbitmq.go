@@ -45,7 +45,7 @@ func (b *RabbitMQ) Authenticate(ctx context.Context, c *auth.Credentials) (*auth
 	if err != nil {
 		return nil, err
 	}
-	return &auth.Claims{Name: c.User, Tags: strings.Fields(a.tags)}, nil
+	return &auth.Claims{Name: c.User, Tags: strings.Fields(a.tags), Outage: a.outage}, nil
 }
 
 // Decide implements access.Authorizer.

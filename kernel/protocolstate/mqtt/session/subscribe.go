@@ -3,7 +3,6 @@ package session
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
@@ -177,9 +175,6 @@ func (s Subscribed) isTransient() bool { return s.Err == nil && s.Consumer == ni
 // nodes, because clients often resume when one has failed.
 func (s *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
 	out, err := s.subscribeAll(ctx, specs)
-	if slices.ContainsFunc(out, func(r Subscribed) bool { return errors.Is(r.Err, access.ErrUnanswered) }) {
-		return nil, access.ErrUnanswered // the client would otherwise stay connected without its subscriptions
-	}
 	if slices.ContainsFunc(out, Subscribed.isTransient) {
 		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
 		defer cancel()
@@ -188,18 +183,25 @@ func (s *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, 
 	return out, err
 }
 
+// subscribeAll fails as a whole if a question about a permission is unanswered. Clients do not repeat a refused
+// subscription, so they would stay connected without it.
 func (s *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed, error) {
 	if err := s.lock(); err != nil {
 		return nil, err
 	}
 	defer s.mu.Unlock()
 
+	unanswered := s.client.Unanswered()
 	out := make([]Subscribed, len(specs))
 	for first := 0; first < len(specs); {
 		n := roundLength(specs[first:])
 		round := s.prepare(specs[first:first+n], out[first:])
+		if err := s.client.UnansweredSince(unanswered); err != nil {
+			return nil, err
+		}
+
 		admitted := slices.Clone(round)
-		if err := s.subscribe(ctx, round); err != nil {
+		if err := cmp.Or(s.subscribe(ctx, round), s.client.UnansweredSince(unanswered)); err != nil {
 			return nil, err
 		}
 
@@ -388,9 +390,13 @@ func (s *Session) store(ctx context.Context, round []change) error {
 		return nil
 	}
 
+	unanswered := s.client.Unanswered()
 	req := &sessionpb.SubscribeRequest{Holder: s.holder}
 	for _, c := range round {
 		req.Subscriptions = append(req.Subscriptions, s.stored(c.next))
+	}
+	if err := s.client.UnansweredSince(unanswered); err != nil {
+		return err
 	}
 
 	res, err := callManager(ctx, s, sessionpb.ManagerClient.Subscribe, req)

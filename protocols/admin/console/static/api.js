@@ -12,6 +12,9 @@ export const session = createStore(undefined);
 /** Counts successful changes, so that everything on the page reloads after one. */
 const changes = createStore(0);
 
+/** The broker's warnings about the changes since the last notification. */
+export const changeWarnings = new Set();
+
 export class ApiError extends Error {
   constructor(status, body) {
     super(body?.reason || `The request failed with status ${status}.`);
@@ -76,6 +79,8 @@ export async function request(method, url, { body, headers, signal, raw, onLine,
     throw error;
   }
   if (method !== "GET") changes.set(changes.get() + 1);
+  const warning = response.headers.get("X-Warning");
+  if (warning && !url.includes("dry_run")) changeWarnings.add(decodeURIComponent(warning));
   if (raw) return text;
   return isJSON ? parseJSON(text) : null;
 }

@@ -1,5 +1,6 @@
 // Modal forms, confirmations and notifications.
 import { useId, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
+import { changeWarnings } from "./api.js";
 import { Alert, Button, html } from "./components.js";
 import { parseJSON } from "./json.js";
 import { createStore, defaultVhost, vhosts } from "./state.js";
@@ -18,7 +19,8 @@ addEventListener("hashchange", () => {
 /** Shows a text for some seconds, or {text, warnings, details} until it is dismissed or the page changes. */
 export function notify(note) {
   const { text, warnings = [], details = [] } = note?.text ? note : { text: note };
-  toast.set(text && { text, warnings, details });
+  toast.set(text && { text, warnings: [...changeWarnings, ...warnings], details });
+  changeWarnings.clear();
   clearTimeout(toastTimer);
   if (!isLong(toast.get())) toastTimer = setTimeout(() => toast.set(null), 5000);
 }

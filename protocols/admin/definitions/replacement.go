@@ -1,0 +1,182 @@
+package definitions
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+)
+
+// replacement orders the changes of objects around the commit that changes their owners' rights.
+//
+// Objects normally follow that commit, so that they start with their final rights. But the commit would stop a pruned
+// object before its replacement exists, or let it move messages that it never could. Such a pruned object is a
+// predecessor. If there is one, the order is:
+//
+//  1. Write the objects that the commit does not affect, and those that may replace a predecessor. A new route gets an
+//     owner without rights, so it only keeps its position.
+//  2. Delete the predecessors.
+//  3. Commit the rights. Routes and exchange logs lose what their owners may not move, so they change in that commit too.
+//  4. Write the affected objects.
+type replacement struct {
+	*Changes
+	isNeeded bool
+
+	changedUsers, changedRoles, droppedUsers map[string]bool
+	before, after                            *access.Directory
+
+	predecessors map[*object]bool
+	replaced     map[objectID]bool // their kinds and tenants, with the source of a binding as the name
+}
+
+func newReplacement(c *Changes, after *access.Directory) *replacement {
+	r := &replacement{
+		Changes:      c,
+		changedUsers: map[string]bool{},
+		changedRoles: map[string]bool{},
+		droppedUsers: map[string]bool{},
+		before:       c.b.View.Directory(),
+		after:        after,
+		predecessors: map[*object]bool{},
+		replaced:     map[objectID]bool{},
+	}
+	for _, user := range c.access[0].DroppedUsers {
+		r.droppedUsers[user] = true
+	}
+
+	for _, change := range c.Changes {
+		if change.id.kind == roleKind {
+			r.changedRoles[change.Name] = true
+		} else if change.isOfAccess() {
+			r.changedUsers[change.holder()] = true
+		}
+	}
+	for _, change := range c.Changes {
+		if change.id.kind.owned {
+			r.examine(&change)
+		}
+	}
+	return r
+}
+
+// examine finds out whether the change of an object that has an owner must precede the commit.
+func (r *replacement) examine(change *Change) {
+	k, old := change.id.kind, change.have
+	for _, o := range []*object{old, change.want} {
+		if o != nil && change.Action != Delete && r.droppedUsers[o.text("user")] { // the commit orphans only what it finds
+			r.isNeeded = true
+		}
+	}
+
+	switch {
+	case old == nil || !r.affects(old.text("user")):
+	case change.Action == Update:
+		r.isNeeded = r.isNeeded || k == routeKind || k == exchangeLogKind
+	case k != bindingKind || r.changesBinding(old):
+		r.isNeeded = true
+		r.predecessors[old] = true
+		r.replaced[objectID{k, old.vhost, old.text("source")}] = true
+	}
+}
+
+// affects reports whether the commit may change the rights of an owner's user, which is empty for the operator.
+func (r *replacement) affects(user string) bool {
+	if user == "" {
+		return false
+	}
+
+	hasChangedRole := kernel.IsExternal(user) && len(r.changedRoles) > 0
+	if u, ok := r.before.User(user); ok {
+		hasChangedRole = slices.ContainsFunc(u.Roles, func(role string) bool { return r.changedRoles[role] })
+	}
+	return hasChangedRole || r.changedUsers[user] || r.changedUsers[kernel.AnyUser]
+}
+
+// changesBinding reports whether the commit may change what a binding of an affected owner routes. A binding survives
+// the loss of patterns and of its user.
+func (r *replacement) changesBinding(o *object) bool {
+	v := valueOf[bindingEntry](o)
+	if r.droppedUsers[v.User] || bool(v.Orphaned) {
+		return r.changedUsers[kernel.AnyUser]
+	}
+
+	routesAll := func(dir *access.Directory) bool {
+		author := dir.Author(kernel.NewOwner(v.User), o.vhost)
+		return author.Binding(kernel.Binding{Exchange: v.Source, Key: v.Key}, bool(v.ByRule)).Allowed
+	}
+	return kernel.IsExternal(v.User) || !routesAll(r.before) || !routesAll(r.after)
+}
+
+// follows reports whether an object gets its owner's final rights only by the commit.
+func (r *replacement) follows(owner kernel.Owner) bool {
+	return r.affects(owner.User()) && !r.droppedUsers[owner.User()]
+}
+
+// declare writes d, the deletions of the predecessors and the commit.
+func (r *replacement) declare(ctx context.Context, w *writer, d *declarations) {
+	var late declarations
+	late.bindings = extract(&d.bindings, func(b inVHost[ownedBinding]) bool {
+		return r.follows(b.object.author.Owner) && !r.replaced[objectID{bindingKind, b.vhost, b.object.Exchange}]
+	})
+	late.shovels = extract(&d.shovels, func(s inVHost[shovel.Spec]) bool {
+		isNew := r.creates(objectID{shovelKind, s.vhost, s.object.Name})
+		mayReplace := isNew && r.replaced[objectID{kind: shovelKind, vhost: s.vhost}]
+		_, refusal := r.b.Shovels.Preview(r.before, s.object)
+		return r.follows(s.object.Owner) && (!mayReplace || refusal != nil)
+	})
+	late.exchangeLogs = extract(&d.exchangeLogs, func(l inVHost[topology.ExchangeLogSpec]) bool {
+		return r.follows(l.object.Owner)
+	})
+	late.routes = extract(&d.routes, func(route inVHost[kernel.TopicRoute]) bool { return r.follows(route.object.Owner) })
+
+	for _, route := range late.routes {
+		if r.creates(objectID{routeKind, route.vhost, route.object.Name}) {
+			route.object.Owner = access.Orphan(route.object.Owner.User(), nil)
+			d.routes = append(d.routes, route)
+		}
+	}
+
+	r.plan.declare(ctx, w, d)
+	r.delete(ctx, w, func(o *object) bool { return r.predecessors[o] })
+	r.access[0].Objects = late.updateTransfers
+	r.access[0].write(ctx, w, r.b)
+	r.plan.declare(ctx, w, &late)
+}
+
+// extract removes the selected elements from a list and returns them. It does not modify the list's array.
+func extract[T any](list *[]T, selects func(T) bool) (selected []T) {
+	var rest []T
+	for _, v := range *list {
+		if selects(v) {
+			selected = append(selected, v)
+		} else {
+			rest = append(rest, v)
+		}
+	}
+	*list = rest
+	return selected
+}
+
+// updateTransfers puts those routes and exchange logs of d that exist and keep their topics.
+func (d *declarations) updateTransfers(state *catalog.State, put func(tenant string, op catalog.Op)) {
+	for _, route := range d.routes {
+		if _, g := metacache.Lookup(state, route.object.Address()); g != nil && g.Route != nil {
+			next := *g
+			next.Route = &route.object
+			put(route.vhost, catalog.PutShareGroup{Group: next})
+		}
+	}
+
+	for _, l := range d.exchangeLogs {
+		if old, ok := state.ExchangeLog(l.vhost, l.object.Exchange); ok && old.Topic == l.object.Topic.Name {
+			next := *old
+			next.Owner = l.object.Owner
+			put(l.vhost, catalog.PutExchangeLog{Log: next})
+		}
+	}
+}
