@@ -89,7 +89,7 @@ func TestBlockedPublishEndsWithItsConnection(t *testing.T) {
 		{"silence", 1, func(*rig, *peer) {}, wire.KeepAliveTimeout},
 		{"takeover", 1, func(r *rig, _ *peer) { r.session("a").onTakeover() }, wire.SessionTakenOver},
 		{"unread takeover", 1 << 20, func(r *rig, _ *peer) { r.session("a").onTakeover() }, wire.SessionTakenOver},
-		{"shutdown", 1, func(r *rig, _ *peer) { r.node.last.end(errEnded) }, wire.ServerShuttingDown},
+		{"shutdown", 1, func(r *rig, _ *peer) { r.node.last.end(errEnded) }, wire.Success},
 		{"failed write", 1 << 20, func(_ *rig, p *peer) { _ = p.c.Close() }, wire.Success},
 		{"budget", 3 << 20, func(*rig, *peer) {}, wire.Success},
 	} {

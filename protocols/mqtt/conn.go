@@ -338,10 +338,11 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	_ = c.net.SetReadDeadline(past)
 }
 
-// announces reports whether an MQTT 5 client is told the code with which its connection ends. An outage or an alarm only
-// closes the socket, because libmosquitto does not reconnect after a DISCONNECT.
+// announces reports whether an MQTT 5 client is told the code with which its connection ends. A shutdown, an outage or an
+// alarm only closes the socket, because libmosquitto does not reconnect after a DISCONNECT.
 func (c *conn) announces(code wire.Code) bool {
-	passing := code == wire.ServerBusy || (code == wire.UnspecifiedError && c.noLeader.Load())
+	outage := code == wire.UnspecifiedError && c.noLeader.Load()
+	passing := outage || code == wire.ServerBusy || code == wire.ServerShuttingDown
 	return code != wire.Success && !passing
 }
 

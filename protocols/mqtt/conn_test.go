@@ -527,7 +527,7 @@ func TestWills(t *testing.T) {
 
 		_ = q.c.Close()
 		go func() { _ = r.srv.Shutdown(context.Background()) }()
-		p.wantEnd(wire.ServerShuttingDown)
+		p.wantEnd(wire.Success)
 		check(t, r, 1) // the kernel publishes the delayed will
 	})
 }
@@ -562,7 +562,7 @@ func TestShutdownAwaitsCommits(t *testing.T) {
 	m.done.Completed(m.token, kernel.Result{})
 	m.done.Flush()
 	p.want(wire.Puback)
-	p.wantEnd(wire.ServerShuttingDown)
+	p.wantEnd(wire.Success)
 
 	if err := <-done; err != nil {
 		t.Error(err)

@@ -69,13 +69,13 @@ func TestDropQueued(t *testing.T) {
 	}
 }
 
-// TestEvictions checks that only a node shutdown is reported as one.
+// TestEvictions checks that only lasting reasons are sent in a DISCONNECT.
 func TestEvictions(t *testing.T) {
 	for _, c := range []struct {
 		reason error
 		code   wire.Code
 	}{
-		{errors.New("shutdown"), wire.ServerShuttingDown},
+		{errors.New("shutdown"), wire.Success},
 		{kernel.NewError(kernel.CodeUnknown, "the outcome of a publish is unknown"), wire.Success}, // no DISCONNECT
 		{kernel.NewError(kernel.CodeAccessRefused, "no more"), wire.NotAuthorized},
 		{kernel.NewError(kernel.CodeFenced, "closed by hand"), wire.AdministrativeAction},

@@ -180,7 +180,7 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 func (s *Server) Serve(l net.Listener) error { return s.conns.ServeDetached(l, s.handle) }
 
 // Shutdown stops accepting, waits up to two seconds to acknowledge pending publishes, and
-// disconnects the clients (0x8B), which publishes their wills. It returns when all
+// disconnects the clients, which publishes their wills. It returns when all
 // connections have finished; once ctx is done it closes them forcibly. The broker must still
 // be running.
 func (s *Server) Shutdown(ctx context.Context) error {

@@ -154,7 +154,7 @@ func TestDrainOverTLSAndWebSocket(t *testing.T) {
 	}
 
 	got, err := stream(c, 1<<20)
-	if len(got) < 3 || got[0] != 0xe0 || got[2] != 0x8b || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
-		t.Errorf("got %x, %v, want DISCONNECT 0x8B and 1000", got, err)
+	if len(got) > 0 || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
+		t.Errorf("got %x, %v, want only the close code 1000", got, err)
 	}
 }

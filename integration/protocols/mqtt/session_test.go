@@ -256,8 +256,8 @@ func TestRestart(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	pub.WantEnd(wire.ServerShuttingDown)
-	watch.WantEnd(wire.ServerShuttingDown)
+	pub.WantEnd(wire.Success)
+	watch.WantEnd(wire.Success)
 
 	b.Run()
 	for _, req := range reqs {
