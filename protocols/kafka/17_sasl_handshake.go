@@ -3,6 +3,7 @@ package kafka
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,6 +18,9 @@ import (
 //
 // The mechanisms are also listed on success, because kafkajs reads them.
 // A connection whose login expires may re-authenticate with the same mechanism (KIP-368).
+//
+// A node that cannot check credentials waits, and then closes the connection without a response. It must not leave that
+// to SaslAuthenticate, where kafkajs takes even a closed connection for a wrong password and stops its consumer.
 
 const mechanismPlain = "PLAIN"
 
@@ -30,7 +34,15 @@ func (s *Server) mechanisms() []string {
 	return list
 }
 
-func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
+func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, r *reply) {
+	defer c.postponeLogin(time.Now())
+	if err := c.awaitReady(c.drain); err != nil {
+		c.refuseLogin(err)
+		r.noResponse(true)
+		return
+	}
+
+	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
 	resp.SupportedMechanisms = c.srv.mechanisms()
 	renews := c.sessionLifetime() > 0 && req.Mechanism == c.mechanism && req.Version > 0
 	switch {
@@ -42,4 +54,5 @@ func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SA
 	default:
 		c.auth = saslState{mechanism: req.Mechanism, bare: req.Version == 0}
 	}
+	r.send(resp)
 }

@@ -25,7 +25,7 @@ import (
 // user may be "tenant:user". OAUTHBEARER is in oauthbearer.go.
 //
 // If the credentials cannot be checked, as without a quorum or after many guesses, the connection
-// is closed. Clients then reconnect, whereas they treat an error code as fatal.
+// is closed. Most clients then reconnect, whereas they treat an error code as fatal.
 
 // saslState is the progress of a connection's SASL exchange.
 type saslState struct {

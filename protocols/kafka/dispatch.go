@@ -47,7 +47,7 @@ func table() map[int16]api {
 		14: {0, 0, 5, async((*conn).handleSyncGroup)},
 		15: {0, 0, 6, direct((*conn).handleDescribeGroups)},
 		16: {0, 0, 5, direct((*conn).handleListGroups)},
-		17: {0, 0, 1, direct((*conn).handleSASLHandshake)},
+		17: {0, 0, 1, async((*conn).handleSASLHandshake)},
 		18: {0, 0, 4, direct((*conn).handleApiVersions)},
 		19: {0, 0, 7, direct((*conn).handleCreateTopics)},
 		20: {0, 0, 6, direct((*conn).handleDeleteTopics)},

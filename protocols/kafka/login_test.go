@@ -169,13 +169,11 @@ func (h leaderless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel
 	return kernel.Identity{}, h.WaitReady(ctx)
 }
 
-// Without a leader a login waits, and the connection is then closed without a response.
+// Without a leader a login waits, and the connection is then closed without a response. With SASL that happens at the
+// handshake, because kafkajs does not retry a later failure.
 func TestLoginWaitsForLeader(t *testing.T) {
-	handshake, login := kmsg.NewPtrSASLHandshakeRequest(), kmsg.NewPtrSASLAuthenticateRequest()
-	handshake.Version = 1
-	handshake.Mechanism = "SCRAM-SHA-256"
-	login.Version = 2
-	for name, last := range map[string]kmsg.Request{"SASL": login, "no SASL": kmsg.NewPtrMetadataRequest()} {
+	handshake := &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "SCRAM-SHA-256"}
+	for name, last := range map[string]kmsg.Request{"SASL": handshake, "no SASL": kmsg.NewPtrMetadataRequest()} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFake()
@@ -189,9 +187,8 @@ func TestLoginWaitsForLeader(t *testing.T) {
 				go s.serve(far)
 				p := &peer{t: t, nc: near}
 				want := readyWaitTimeout
-				if last == login {
+				if last == handshake {
 					want = leaderWaitTimeout
-					ask[*kmsg.SASLHandshakeResponse](p, handshake)
 				}
 
 				begun := time.Now()
