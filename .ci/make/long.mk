@@ -1,7 +1,7 @@
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-bridges test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-applications test-cluster race race-binary test-java test-differential test-migration test-bridges test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate
 
 .PHONY: test-long long-suites crash simulate test-cluster chaos fuzz
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -59,6 +59,16 @@ test-ordinary: build ## an ordinary installation with 3,000 devices; fails on an
 	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/system/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
 	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v ./integration/system/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
 	$(USE_BIN) $(GO) test -count=1 -timeout 1h -v ./integration/system/ordinary -run Churn -churn 6000
+
+INSTALL_rabbitmq := integration/peers/differential/install.sh
+INSTALL_kafka    := integration/peers/differential/kafka/install.sh
+
+.PHONY: test-applications
+test-applications: build clients ## ordinary applications through restarts, outages and alarms; RUN selects events, ONLY applications, and PEER=rabbitmq or kafka another broker (needs root)
+	sh integration/peers/java/install.sh applications
+	$(if $(PEER),peer=$$(sh $(or $(INSTALL_$(PEER)),$(error PEER must be rabbitmq or kafka))) &&) \
+		$(USE_BIN) $(GO) test -count=1 -timeout 1h -v -parallel $(JOBS) -run '/($(RUN))' ./integration/system/applications \
+		-applications -only '$(ONLY)' $(if $(PEER),-$(PEER) "$$peer")
 
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)

@@ -177,11 +177,17 @@ func (c *RabbitMQCluster) command(n *RabbitMQNode, program string, args ...strin
 func (c *RabbitMQCluster) MetadataLeader() int {
 	expression := fmt.Sprintf("%d = length(rabbit_nodes:list_serving()), ra_leaderboard:lookup_leader(rabbitmq_metadata).",
 		len(c.Nodes))
-	argv := c.command(c.Nodes[0], "lib/rabbitmq/sbin/rabbitmqctl", "eval", expression)
+	out, err := c.Control("eval", expression)
+	return slices.IndexFunc(c.Nodes, func(n *RabbitMQNode) bool { return err == nil && strings.Contains(out, n.name) })
+}
+
+// Control runs rabbitmqctl for the first node, and returns its standard output.
+func (c *RabbitMQCluster) Control(args ...string) (string, error) {
+	argv := c.command(c.Nodes[0], "lib/rabbitmq/sbin/rabbitmqctl", args...)
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = c.Nodes[0].Env
 	out, err := cmd.Output()
-	return slices.IndexFunc(c.Nodes, func(n *RabbitMQNode) bool { return err == nil && strings.Contains(string(out), n.name) })
+	return string(out), err
 }
 
 // Run starts the node (again), and waits for its listeners.

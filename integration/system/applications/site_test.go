@@ -1,0 +1,104 @@
+package applications
+
+import (
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+)
+
+// serviceUser is known only to the login service. The test's own clients always use the local administrator.
+const serviceUser = "application"
+
+// site is the nodes of Trivium or a peer to which one event happens. Applications that take only one address use
+// the first node, and the test's own clients use the last.
+type site struct {
+	t       *testing.T
+	nodes   []node
+	network *harness.Network // nil unless the event needs it
+	user    string           // of the applications
+	maxQoS  int
+
+	raiseAlarm       func() (end func()) // raises the alarm that the event needs
+	waitHealthy      func()              // waits until another node may be stopped
+	loginServiceDown atomic.Bool
+}
+
+type node struct {
+	harness.Addresses
+	*harness.Process
+	run func() error // starts the node again, and waits until it is ready
+}
+
+func startSite(t *testing.T, e event) *site {
+	s := &site{t: t, user: harness.ClusterUser}
+	switch {
+	case *rabbitMQ != "":
+		s.startRabbitMQ(e)
+	case *kafka != "":
+		s.startKafka(e)
+	default:
+		s.startTrivium(e)
+	}
+
+	s.waitHealthy()
+	return s
+}
+
+// startLoginService starts a service that allows everything, and closes its connections unanswered while it is down.
+// It returns the results of harness.StartAuthService.
+func (s *site) startLoginService() (base string, args []string) {
+	s.user = serviceUser
+	return harness.StartAuthService(s.t, func(string, url.Values) string {
+		if s.loginServiceDown.Load() {
+			panic(http.ErrAbortHandler)
+		}
+		return "allow"
+	})
+}
+
+// start starts stopped nodes together, and returns a function that waits until they are ready.
+func (s *site) start(nodes ...node) (waitReady func()) {
+	results := make(chan error, len(nodes))
+	for _, n := range nodes {
+		n.StartTimeout = 5 * time.Minute
+		go func() { results <- n.run() }()
+	}
+
+	return func() {
+		for range nodes {
+			harness.Must(s.t, <-results)
+		}
+	}
+}
+
+func (s *site) lastNode() node { return s.nodes[len(s.nodes)-1] }
+
+// addresses returns each node's listener for the protocol of a source. They are empty if the broker lacks it.
+func (s *site) addresses(jobs source) (addresses []string) {
+	for _, n := range s.nodes {
+		switch {
+		case jobs == kafkaTopic:
+			addresses = append(addresses, n.Kafka)
+		case jobs.isMQTT():
+			addresses = append(addresses, n.MQTT)
+		default:
+			addresses = append(addresses, n.AMQP)
+		}
+	}
+	return addresses
+}
+
+// applications returns the selected applications whose protocol the broker has.
+func (s *site) applications() []application {
+	selected, err := regexp.Compile(*only)
+	harness.Must(s.t, err)
+	return slices.DeleteFunc(slices.Clone(applications), func(a application) bool {
+		return s.addresses(a.jobs)[0] == "" || !selected.MatchString(a.name)
+	})
+}
