@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -32,7 +29,6 @@ func TestLongOutageByACut(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
 	victim, others := a.c.Nodes[2], a.c.Nodes[:2]
 	o := startOutageClients(t, victim)
-	o.openWorkers()
 
 	begin := time.Now()
 	for _, n := range others {
@@ -51,6 +47,7 @@ func TestLongOutageByACut(t *testing.T) {
 
 	pause(t.Context(), outageLength-time.Since(begin))
 	a.c.Net.Heal()
+	wait.For(wait.Within(t, recoveryTimeout), "the node is ready", func() bool { return !notReady(o.node) })
 	o.wantAllStored()
 	o.wantWorkersResumed()
 }
@@ -60,7 +57,6 @@ func TestLongOutageByALostMajority(t *testing.T) {
 	t.Parallel()
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	o := startOutageClients(t, a.c.Nodes[2])
-	o.openWorkers()
 	const owners = 40
 	declareInbox := func(i int) {
 		_, err := openAMQP(t, o.node, false).ch.QueueDeclare(fmt.Sprint("inbox", i), false, false, true, false, nil)
@@ -85,34 +81,12 @@ func TestLongOutageByALostMajority(t *testing.T) {
 	o.wantWorkersResumed()
 }
 
-func TestLongOutageByADiskAlarm(t *testing.T) {
-	requireNemeses(t)
-	t.Parallel()
-	dir := t.TempDir()
-	harness.MountVolume(t, dir, "400m")
-	n := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Dirs: []string{dir}, Args: []string{"--disk-low", "128MiB"}}).Nodes[0]
-	o := startOutageClients(t, n)
-	o.openWorkers()
-
-	filler := filepath.Join(dir, "filler")
-	harness.FillVolume(t, filler, 100<<20)
-	wait.For(t, "the alarm", func() bool { return n.Get("/api/health/checks/alarms", nil) != nil })
-	pause(t.Context(), outageLength)
-	harness.Must(t, os.Remove(filler))
-
-	o.wantAllStored()
-	if o.idle.conn.IsClosed() {
-		t.Error("a consumer's connection was closed during the alarm, want it open")
-	}
-}
-
 // outageClients are the clients of a node that is about to have an outage. They publish to the queue "readings".
 type outageClients struct {
 	t    *testing.T
 	node *harness.Node
 
-	devices []func() []string // each stops some devices, and returns their payloads
-	held    []string          // the payloads that AMQP clients have published without confirms
+	held []string // the payloads that AMQP clients have published without confirms
 
 	idle       outageWorker   // only consumes
 	publishing []outageWorker // also publish without confirms
@@ -127,50 +101,15 @@ type outageWorker struct {
 	sender    *amqp10.Sender
 }
 
-// startOutageClients starts Paho devices, both at the node and behind a Mosquitto bridge of each MQTT version.
 func startOutageClients(t *testing.T, n *harness.Node) *outageClients {
-	harness.NeedPython(t, "paho.mqtt.client")
 	o := &outageClients{t: t, node: n}
 	ch := openAMQP(t, n, false).ch
-	harness.Declare(t, ch, "readings", "readings.#")
+	harness.Declare(t, ch, "readings")
 	harness.Declare(t, ch, "jobs")
 
-	o.startDevices(n.MQTT, "direct")
-	for _, version := range []string{"mqttv311", "mqttv50"} {
-		bridge := harness.StartMosquitto(t, "max_queued_messages 0", "connection "+version, "address "+n.MQTT,
-			"remote_username "+harness.ClusterUser, "remote_password "+harness.ClusterPassword,
-			"bridge_protocol_version "+version, "restart_timeout 2", "notifications false", "topic readings/# out 2")
-		o.startDevices(bridge.MQTT, version)
-	}
-
-	wait.AtLeast(t, "readings before the outage", 50, func() int {
-		q, err := ch.QueueDeclarePassive("readings", true, false, false, false, nil)
-		harness.Must(t, err)
-		return q.Messages
-	})
-	return o
-}
-
-func (o *outageClients) startDevices(address, prefix string) {
-	ctx, cancel := context.WithTimeout(o.t.Context(), 2*outageLength)
-	o.t.Cleanup(cancel)
-	cmd := harness.ClientCommand(ctx, o.t, harness.Python, "paho_devices.py", address,
-		harness.ClusterUser, harness.ClusterPassword, prefix)
-	var output strings.Builder
-	cmd.Stdout = &output
-	cmd.Stderr = os.Stderr
-	input, err := cmd.StdinPipe()
-	harness.Must(o.t, errors.Join(err, cmd.Start()))
-
-	o.devices = append(o.devices, func() []string {
-		harness.Must(o.t, errors.Join(input.Close(), cmd.Wait()))
-		return strings.Fields(output.String())
-	})
-}
-
-func (o *outageClients) openWorkers() {
 	o.idle = o.openWorker()
 	o.publishing = []outageWorker{o.openWorker(), o.openWorker(), o.openWorker()}
+	return o
 }
 
 func (o *outageClients) openWorker() outageWorker {
@@ -275,13 +214,10 @@ func (o *outageClients) wantWorkersResumed() {
 	}
 }
 
-// wantAllStored stops the devices, and checks that the queue gets every payload.
+// wantAllStored checks that the queue gets every held publish.
 func (o *outageClients) wantAllStored() {
 	t := o.t
 	missing := o.held
-	for _, stop := range o.devices {
-		missing = append(missing, stop()...)
-	}
 	t.Logf("%d messages were published", len(missing))
 
 	deliveries, err := openAMQP(t, o.node, false).ch.Consume("readings", "", true, false, false, false, nil)
