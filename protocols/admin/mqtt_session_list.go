@@ -33,6 +33,10 @@ const (
 	maxSessionStep = 5000
 	// sessionListMemory is reserved for a step of a scan and the descriptions of a page.
 	sessionListMemory = 4 << 20
+	// maxListedFilterBytes limits the filters of one session in a list.
+	maxListedFilterBytes = 4 << 10
+	// subscriptionStep is the number of subscriptions from which no further session is added to one request for filters.
+	subscriptionStep = 128
 )
 
 // sessionList reads the sessions that a request selects, by virtual host and client ID.
@@ -132,6 +136,49 @@ func (l *sessionList) next(n int) ([]status.Session, error) {
 	return sessions, err
 }
 
+// describe returns the rows of sessions. A session can have megabytes of filters, so those are read in small steps.
+func (l *sessionList) describe(sessions []status.Session) []api.MQTTSession {
+	rows := l.c.describeSessions(sessions, false)
+	for left := rows; l.req.Filters && len(left) > 0; {
+		n := 0
+		for subscriptions := 0; n < len(left) && subscriptions < subscriptionStep; n++ {
+			subscriptions += left[n].Subscriptions
+		}
+		l.addFilters(left[:n])
+		left = left[n:]
+	}
+	return rows
+}
+
+// addFilters sets the Filters of rows.
+func (l *sessionList) addFilters(rows []api.MQTTSession) {
+	var sessions []status.Session
+	var subscribers []*api.MQTTSession // parallel to sessions
+	for i := range rows {
+		if s, ok := l.c.s.status.Session(rows[i].VHost, rows[i].ClientID); ok && rows[i].Subscriptions > 0 {
+			sessions = append(sessions, s)
+			subscribers = append(subscribers, &rows[i])
+		}
+	}
+
+	l.c.s.status.DescribeSessions(l.c.ctx, sessions, true)
+	for i, row := range subscribers {
+		s := &sessions[i]
+		row.Incomplete = row.Incomplete || s.Err != nil
+		if !l.c.canSeeSession(s) { // another user may have taken the client ID meanwhile
+			continue
+		}
+
+		room := maxListedFilterBytes
+		for _, sub := range s.Description.GetSubscriptions() {
+			if sub.Group == nil && len(sub.Filter) <= room {
+				row.Filters = append(row.Filters, string(sub.Filter))
+				room -= len(sub.Filter)
+			}
+		}
+	}
+}
+
 // markMissing adds missingVHostsHeader for each virtual host with sessions in a data group that did not answer. It
 // returns those data groups.
 func (l *sessionList) markMissing() (groups []uint32) {
@@ -170,7 +217,7 @@ func (l *sessionList) sendSorted() error {
 	}
 
 	l.markMissing()
-	rows := l.c.describeSessions(sessions, false)
+	rows := l.describe(sessions)
 	return rest.Items(rows, func(s *api.MQTTSession) string { return s.ClientID }).Send(l.c.Request)
 }
 
@@ -246,7 +293,7 @@ func (l *sessionList) sendPage(p rest.Pagination) error {
 	}
 
 	encoder := rest.NewRowEncoder(l.c.Options.Columns)
-	for _, s := range l.c.describeSessions(sessions, false) {
+	for _, s := range l.describe(sessions) {
 		row, err := encoder.Encode(&s)
 		if err != nil {
 			return err
@@ -286,7 +333,7 @@ func (l *sessionList) stream(to http.ResponseWriter) error {
 		_ = control.SetReadDeadline(time.Now().Add(rest.WriteTimeout))
 		_ = control.SetWriteDeadline(time.Now().Add(rest.WriteTimeout))
 
-		for _, s := range l.c.describeSessions(sessions, false) {
+		for _, s := range l.describe(sessions) {
 			row, err := encoder.Encode(&s)
 			if err != nil {
 				panic(http.ErrAbortHandler)

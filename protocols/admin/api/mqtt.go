@@ -56,9 +56,10 @@ var (
 // ListMQTTSessionsRequest selects MQTT sessions.
 type ListMQTTSessionsRequest struct {
 	TenantPath
-	Prefix string  `query:"prefix"` // A prefix of the client ID. This is the fastest filter.
-	User   string  `query:"user"`
-	Cursor *string `query:"cursor"` // Empty for the first page, and then the cursor of the previous page.
+	Prefix  string  `query:"prefix"` // A prefix of the client ID. This is the fastest filter.
+	User    string  `query:"user"`
+	Cursor  *string `query:"cursor"`  // Empty for the first page, and then the cursor of the previous page.
+	Filters bool    `query:"filters"` // Adds the filters of each session.
 }
 
 // MQTTSessionPath names an MQTT session.
@@ -113,6 +114,8 @@ type MQTTSession struct {
 	Expiry        int64  `json:"expiry_seconds"`       // -1 means never
 	ExpiresAt     int64  `json:"expires_at,omitempty"` // Unix milliseconds
 	Subscriptions int    `json:"subscriptions"`
+	// Filters has up to 4 KiB of the filters that are not shared, if a list was asked for them.
+	Filters []string `json:"filters,omitempty"`
 	// Ready and Unacked exclude shared subscriptions.
 	Ready   int64 `json:"messages_ready"`
 	Unacked int64 `json:"messages_unacknowledged"`

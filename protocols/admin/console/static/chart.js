@@ -2,11 +2,15 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "./lib/preact-hooks.js";
 import uPlot from "./lib/uplot.js";
 import { Card, html } from "./components.js";
-import { compact, count } from "./format.js";
-import { scaleOf } from "./scale.js";
+import { age, compact, count } from "./format.js";
+import { scaleOf, scaleOfStates } from "./scale.js";
 import { theme } from "./state.js";
 
 const maxMarkedPoints = 100;
+
+// A pause is drawn as a gap if it is this many times as long as the usual one, and at least minGap ms.
+const gapFactor = 3;
+const minGap = 5000;
 
 /** Resolves a color of console.css, because a canvas cannot use CSS variables. */
 const color = (name) =>
@@ -33,6 +37,16 @@ function fittedAxis(scale) {
   };
 }
 
+/** Returns the indexes of the points that have a gap on both sides, and so no line. */
+const lonePoints = (values) =>
+  [...values.keys()].filter((i) => values[i] != null && values[i - 1] == null && values[i + 1] == null);
+
+const fieldMarks = {
+  show: (plot) => plot.data[0].length < maxMarkedPoints,
+  filter: (plot, i, showsAll) => (showsAll ? null : lonePoints(plot.data[i])),
+  size: 4,
+};
+
 function options(series, container, onCursor, scale) {
   const fit = Boolean(scale.current);
   const axis = { stroke: color("muted"), font: "11px Inter, sans-serif", ticks: { show: false } };
@@ -45,7 +59,7 @@ function options(series, container, onCursor, scale) {
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
     scales: { y: { range: fit ? () => [-0.1, 1.1] : (_, min, max) => [0, Math.max(max ?? 0, 1) * 1.1] } },
     axes: [
-      { ...axis, size: 28, space: 80, grid: { show: false }, values: timeLabels },
+      { ...axis, size: 28, space: fit ? 64 : 80, grid: { show: false }, values: timeLabels },
       {
         ...axis,
         size: 52,
@@ -61,7 +75,8 @@ function options(series, container, onCursor, scale) {
         stroke: color(s.color),
         fill: series.length < 3 && !fit ? color(s.color) + "14" : null,
         width: 1.75,
-        points: { show: fit ? (plot) => plot.data[0].length < maxMarkedPoints : false, size: 4 },
+        points: fit ? { ...fieldMarks } : { show: false },
+        ...(s.stepped && { paths: uPlot.paths.stepped({ align: 1 }) }),
       })),
     ],
   };
@@ -103,22 +118,36 @@ function usePlot({ points, series, seconds, end, fitted }) {
       ]);
       plot.current.setScale("x", { min: end / 1000 - seconds, max: end / 1000 });
     });
-  }, [shape, points, seconds]);
+  }, [shape, points, seconds, end]);
 
   return { container, pointed: shown[cursor] };
 }
 
-/** Draws one field on its own scale. points is a list of at least one {timestamp, value}, and end is in ms. */
+/** Adds a point without a value to each unusually long pause, where it interrupts the line. */
+function withGaps(points) {
+  const pauses = points.slice(1).map((point, i) => point.timestamp - points[i].timestamp);
+  const usual = pauses.toSorted((a, b) => a - b)[Math.floor((pauses.length - 1) * 0.75)];
+  const longest = Math.max(usual * gapFactor, minGap);
+  return points.flatMap((point, i) =>
+    pauses[i] > longest ? [point, { timestamp: point.timestamp + pauses[i] / 2 }] : [point],
+  );
+}
+
+/** Draws one field on its own scale. points is a list of at least one {timestamp, value, state}, and end is in ms. */
 export function FieldChart({ name, points, seconds, end }) {
-  const fitted = useMemo(() => scaleOf(points.map((point) => point.value)), [points]);
-  const series = [{ color: "accent", value: (point) => fitted.position(point.value) }];
-  const { container, pointed } = usePlot({ points, series, seconds, end, fitted });
+  const stepped = points.every((point) => point.state);
+  const fitted = useMemo(() => (stepped ? scaleOfStates(points) : scaleOf(points.map((p) => p.value))), [points]);
+  const line = useMemo(() => withGaps(points), [points]);
+  const series = [{ color: "accent", stepped, value: (p) => (p.value == null ? null : fitted.position(p.value)) }];
+  const { container, pointed } = usePlot({ points: line, series, seconds, end, fitted });
+
+  const current = pointed?.value == null ? points.at(-1) : pointed;
   const ticks = fitted.ticks.map((tick) => tick.label).join("; ");
   return html`
     <li>
       <p>
-        <span>${name}</span><b>${String((pointed ?? points.at(-1)).value)}</b>
-        ${pointed && html`<span class="chart-time">${clock(pointed.timestamp / 1000, true)}</span>`}
+        <span>${name}</span><b>${current.state ?? String(current.value)}</b>
+        <span class="chart-time">${current === pointed ? clock(current.timestamp / 1000, true) : age(current.timestamp)}</span>
       </p>
       <div class="chart" ref=${container} role="img" aria-label="${name} over time, with ticks at ${ticks}" />
     </li>`;

@@ -37,6 +37,9 @@ export function duration(ms) {
         .join(" ");
 }
 
+/** Says how long ago a time in Unix milliseconds was. */
+export const age = (ms) => (ms > 0 ? `${duration(Date.now() - ms)} ago` : unknown);
+
 /** Formats Unix milliseconds in local time, in ISO order. */
 export function dateTime(ms) {
   const date = new Date(ms);

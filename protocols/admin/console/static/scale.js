@@ -35,3 +35,10 @@ export function scaleOf(values) {
     .filter(({ at }) => at > -0.05 && at < 1.05);
   return { position, ticks };
 }
+
+/** Returns a scale like that of scaleOf for points that are {value, state}, where value is 0 or 1 and state its text. */
+export function scaleOfStates(points) {
+  const labels = new Map(points.map(({ value, state }) => [value, state]));
+  const ticks = [0, 1].filter((at) => labels.has(at)).map((at) => ({ at, label: labels.get(at) }));
+  return { position: (value) => value, ticks };
+}

@@ -3,7 +3,8 @@
 // A node is {id, kind, name, caption, tone, page, query, figures, problems}, and an edge {from, to, kind, keys}.
 // An edge of the kind "possible" shows where a protocol can publish; the broker does not record where each one does.
 import { hasRole, path, request } from "../api.js";
-import { protocolNames } from "../format.js";
+import { plural, protocolNames } from "../format.js";
+import { groupSubscribers, loadSubscribers } from "./subscribers.js";
 
 /** The column of each kind of node, from left to right, and its name for a group of nodes. */
 export const kinds = {
@@ -16,6 +17,7 @@ export const kinds = {
   share: { stage: 3, plural: "share groups" },
   group: { stage: 4, plural: "Kafka groups" },
   consumers: { stage: 4, plural: "sets of consumers" },
+  subscribers: { stage: 4, plural: "sets of MQTT subscribers" },
   route: { stage: 4, plural: "routes" },
   shovel: { stage: 4, plural: "shovels" },
   webhook: { stage: 4, plural: "webhooks" },
@@ -54,8 +56,12 @@ export async function loadLists(vhost, signal) {
       emptyIfDenied,
     );
   const names = [...Object.keys(columns), "routes", "shovels", "problems"];
-  const [protocols, ...lists] = await Promise.all([loadProtocols(vhost, signal), ...names.map(load)]);
-  return { protocols, ...Object.fromEntries(names.map((name, i) => [name, lists[i]])) };
+  const [protocols, subscribers, ...lists] = await Promise.all([
+    loadProtocols(vhost, signal),
+    loadSubscribers(vhost, signal).catch(() => ({ sessions: [], partial: true })),
+    ...names.map(load),
+  ]);
+  return { protocols, subscribers, ...Object.fromEntries(names.map((name, i) => [name, lists[i]])) };
 }
 
 /** The ID of the node of a queue or topic. A queue and its topic are one node. */
@@ -244,6 +250,21 @@ class Builder {
     }
   }
 
+  addSubscribers() {
+    for (const { filter, filters, sessions } of groupSubscribers(this.lists.subscribers.sessions)) {
+      const offline = sessions.filter((session) => !session.connected).length;
+      const id = this.add(`subscribers:${filter}`, {
+        kind: "subscribers",
+        name: "MQTT subscribers",
+        caption: filters > 1 ? `of ${plural(filters, "filter")} in ${filter}` : `of ${filter}`,
+        tone: "mqtt",
+        page: ["sessions"],
+        figures: { clients: sessions.length, offline: offline || undefined },
+      });
+      this.connect(this.filter(filter), id);
+    }
+  }
+
   addBindings() {
     for (const { source, destination, destination_type, routing_key: key } of this.lists.bindings) {
       if (!source) continue; // every queue has one from the default exchange
@@ -397,7 +418,7 @@ class Builder {
   }
 }
 
-/** Returns a function that builds the graph of a tenant from the result of loadLists, as {nodes, edges}. */
+/** Returns a function that builds the graph of a tenant from the result of loadLists, as {nodes, edges, subscribers}. */
 export function graphBuilder(vhost) {
   const [consumers, protocols] = [new Map(), new Set()];
   return (lists) => {
@@ -405,12 +426,13 @@ export function graphBuilder(vhost) {
     b.addLogs();
     b.addGroups();
     b.addConsumers(consumers);
+    b.addSubscribers();
     b.addBindings();
     b.addRoutes();
     b.addShovels();
     b.addDeadLetters();
     b.addPublishers(protocols);
     b.addProblems();
-    return { nodes: [...b.nodes.values()], edges: [...b.edges.values()] };
+    return { nodes: [...b.nodes.values()], edges: [...b.edges.values()], subscribers: lists.subscribers };
   };
 }

@@ -50,6 +50,7 @@ function assignBoxes({ nodes, edges }, likeness, alone) {
   for (const kind of Object.keys(kinds)) {
     const keyOf = (node) => {
       if (kind === "publishers" || node.id === alone || node.name === "amq.topic") return node.id;
+      if (kind === "subscribers") return node.id; // they are grouped already
       if (kind === "consumers") return `${node.tone} ${boxOf.get(node.parent)}`;
       if (node.problems.length) return hasFewProblems ? node.id : `problem ${node.problems[0].title}`;
 

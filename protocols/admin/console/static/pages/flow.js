@@ -40,6 +40,8 @@ const figureTexts = {
   rate,
   connections: counted("connection"),
   consumers: counted("consumer"),
+  clients: counted("client"),
+  offline: (n) => `${compact(n)} offline`,
   members: counted("member"),
   waiting: (n) => `${compact(n)} queued`,
   stored: (n) => `${compact(n)} stored`,
@@ -141,7 +143,7 @@ function Drawing({ vhost, view, selected }) {
     </div>`;
 }
 
-function Legend() {
+function Legend({ subscribers: { sessions, partial } }) {
   const isBrokerWide = hasRole("monitoring") && vhosts.get().length > 1;
   return html`
     <ul class="legend flow-legend">
@@ -149,6 +151,7 @@ function Legend() {
       <li><i class="edge-possible" />Clients can publish here</li>
       <li><i class="edge-dead" />Dead letters</li>
       <li>Rates count arriving messages.${isBrokerWide && " The figures of clients are those of all tenants."}</li>
+      ${partial && html`<li>MQTT subscribers are shown for only ${count(sessions.length)} of the sessions.</li>`}
     </ul>`;
 }
 
@@ -210,7 +213,7 @@ function FlowMap({ vhost, graph }) {
       ${
         !matches &&
         (view.boxes.length
-          ? html`<${Drawing} vhost=${vhost} view=${view} selected=${new Set(selected.map((node) => node.id))} /><${Legend} />`
+          ? html`<${Drawing} vhost=${vhost} view=${view} selected=${new Set(selected.map((node) => node.id))} /><${Legend} subscribers=${graph.subscribers} />`
           : html`<${Empty} icon="workflow" title="Nothing to show yet">Create a queue or a topic, and it appears here with its publishers and consumers.<//>`)
       }
     <//>
@@ -226,7 +229,7 @@ function TenantFlow({ vhost }) {
     [],
     () => (size.current > manyObjects ? 15000 : 5000),
   );
-  size.current = result.data?.nodes.length ?? 0;
+  size.current = result.data ? result.data.nodes.length + result.data.subscribers.sessions.length : 0;
   return html`<${Loaded} result=${result}>${(graph) => html`<${FlowMap} vhost=${vhost} graph=${graph} />`}<//>`;
 }
 

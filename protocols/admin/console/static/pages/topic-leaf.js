@@ -3,7 +3,7 @@ import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
 import { Alert, Badge, Button, Card, Choice, Empty, Link, Muted, Table, html } from "../components.js";
 import { confirm, notify, openForm } from "../dialogs.js";
-import { bytes, count, dateTime, duration, plural, retention } from "../format.js";
+import { age, bytes, count, dateTime, duration, plural, retention } from "../format.js";
 import { birthTopicOf, choices, decode, decodingOf, schema } from "../payload/decoding.js";
 import { Payload, preview } from "../payload/viewer.js";
 import { AllowedToCreate } from "../permissions.js";
@@ -164,6 +164,27 @@ function useRetained(vhost, topic, latest) {
   return retained;
 }
 
+/** Returns the present time, and renders the component again each second. */
+function useNow() {
+  const [now, setNow] = useState(Date.now());
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now()), 1000);
+    return () => clearInterval(timer);
+  }, []);
+  return now;
+}
+
+/** Shows the age of the newest message, which may be missing, and the charts. children are put beside the age. */
+function Activity({ newest, points, range, children }) {
+  const now = useNow();
+  return html`
+    <div class="history-source">
+      <p class="value-age" title=${newest && dateTime(newest.timestamp)}>${newest && html`Last value <b>${age(newest.timestamp)}</b>`}</p>
+      ${children}
+    </div>
+    ${points.length > 0 && html`<${Numbers} points=${points} range=${range} now=${now} />`}`;
+}
+
 function publishTo(vhost, topic, last) {
   openForm({
     title: `Publish to ${topic}`,
@@ -281,7 +302,7 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
   const retained = useRetained(vhost, topic, live.at(-1));
   const [selected, setSelected] = useState(null);
   const element = useRef();
-  useEffect(() => void element.current.firstChild.scrollIntoView({ block: "nearest" }), [selected]);
+  useEffect(() => void element.current.children[selected ? 1 : 0].scrollIntoView({ block: "nearest" }), [selected]);
 
   const { data: logs, error: logsError } = useLogs(vhost, topic);
   const [logName, setLogName] = useState(null);
@@ -307,30 +328,35 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
   const [digests, version] = useDigests(messages, withBirth);
   const points = useMemo(() => pointsOf(messages, digests), [messages, digests, version]);
 
-  const newest = live.at(-1) ?? (last && !last.retained ? (messages.at(-1) ?? last) : (retained ?? messages.at(-1)));
+  const stored = messages.at(-1);
+  const kept = retained && !(stored?.timestamp > retained.timestamp) ? retained : stored;
+  const newest = live.at(-1) ?? (last && !last.retained ? (stored ?? last) : kept);
   const current = selected ?? newest;
   const historyPending = log ? !history.done : !logs && !logsError;
   const searching = historyPending && !current && !error; // it is too early to say that the topic has no value
   // On amq.topic, the dots and stars of a key without a slash would stand for another topic.
   const canPublish = topic.includes("/") || !/[.*]/.test(topic);
   const actions = html`
-    ${selected && html`<${Button} icon="play" onClick=${() => setSelected(null)}>Show the latest<//>`}
     ${retained && html`<${Button} icon="eraser" onClick=${() => clearRetained(vhost, topic)}>Clear retained<//>`}
     ${canPublish && html`<${Button} icon="send" onClick=${() => publishTo(vhost, topic, current)}>Publish<//>`}
     <${Button} variant="quiet" onClick=${onClose}>Close<//>`;
 
   return html`
     <div class="stack topic-leaf" ref=${element} role="region" aria-label="Topic ${topic}">
-      <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} note=${selected && `At ${dateTime(selected.timestamp)}`} actions=${actions}>
+      <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} actions=${actions}>
         ${error && html`<${Alert}>${error.message}<//>`}
+        <${Activity} newest=${newest} points=${points} range=${range}>
+          <${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />
+        <//>
+      <//>
+      <${Card} title="Value" note=${current && `At ${dateTime(current.timestamp)}`} actions=${selected && html`<${Button} icon="play" onClick=${() => setSelected(null)}>Show the latest<//>`}>
         ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title=${searching ? "Searching for the last value" : "No value yet"} />`}
       <//>
-      <${Card} title="History" actions=${html`<${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />`}>
+      <${Card} title="History">
         ${logs && html`<div class="history-source"><${Source} vhost=${vhost} topic=${topic} logs=${logs} log=${log} searching=${searching} onChange=${setLogName} /></div>`}
         ${(history.error ?? logsError) && html`<${Alert}>The history cannot be read. ${(history.error ?? logsError).message}<//>`}
         ${source && html`<div class="card-footer"><${Progress} history=${history} /><div class="actions"><${Downloads} source=${source} range=${range} /></div></div>`}
       <//>
-      ${points.length > 0 && html`<${Numbers} points=${points} range=${range} />`}
       <${Values} messages=${messages} digests=${digests} onSelect=${setSelected} />
     </div>`;
 }

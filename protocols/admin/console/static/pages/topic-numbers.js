@@ -1,9 +1,8 @@
 // The charts of the numeric fields of a topic's payloads.
 import { useMemo, useState } from "../lib/preact-hooks.js";
 import { FieldChart } from "../chart.js";
-import { Card, html } from "../components.js";
+import { html } from "../components.js";
 
-const fieldPoints = 100; // a device may send only the fields that have changed
 const maxFields = 40;
 const chartedAtFirst = 6;
 const month = 30 * 86400e3;
@@ -16,38 +15,53 @@ function isTimestamp(name, value, now) {
   return [1e3, 1, 1e-3, 1e-6].some((toMs) => Math.abs(value * toMs - now) < month);
 }
 
-function Field({ name, points, seconds }) {
+function Field({ name, points, seconds, end }) {
   const own = useMemo(
     () =>
       points.flatMap(({ timestamp, numbers }) => {
-        const value = numbers.find(([other]) => other === name)?.[1];
-        return value === undefined ? [] : [{ timestamp, value }];
+        const [, value, state] = numbers.find(([other]) => other === name) ?? [];
+        return value === undefined ? [] : [{ timestamp, value, state }];
       }),
     [points],
   );
-  return html`<${FieldChart} name=${name} points=${own} seconds=${seconds} end=${points.at(-1).timestamp} />`;
+  return html`<${FieldChart} name=${name} points=${own} seconds=${seconds} end=${end} />`;
 }
 
-/** Draws the last `range` ms of points, a list of at least one {timestamp, numbers} in the order of time. */
-export function Numbers({ points: all, range }) {
+/** Returns the fields of points as {name, isTime}: first those that change, then the constant ones, and then times. */
+function fieldsOf(points) {
+  const fields = new Map();
+  for (const { timestamp, numbers } of points) {
+    for (const [name, value] of numbers) {
+      if (!fields.has(name)) fields.set(name, { name, value, isTime: isTimestamp(name, value, timestamp) });
+      fields.get(name).changes ||= value !== fields.get(name).value;
+    }
+  }
+
+  const rank = (field) => (field.isTime ? 2 : field.changes ? 0 : 1);
+  return [...fields.values()].sort((a, b) => rank(a) - rank(b)).slice(0, maxFields);
+}
+
+/** Draws the `range` ms before now. points is a list of at least one {timestamp, numbers} in the order of time. */
+export function Numbers({ points: all, range, now }) {
   const [chosen, setChosen] = useState(new Map());
-  const end = all.at(-1).timestamp;
-  const points = useMemo(() => all.filter((point) => point.timestamp >= end - range), [all, range]);
+  const end = Math.max(now, all.at(-1).timestamp); // the broker's clock may be ahead
+
+  // If all points are older than the range, the charts reach back to the last one.
+  const first = all.findIndex((point) => point.timestamp >= end - range);
+  const points = useMemo(() => all.slice(first), [all, first]);
   const seconds = Math.max(Math.ceil((end - points[0].timestamp) / 1000), 10);
 
-  const latest = new Map(points.slice(-fieldPoints).flatMap((point) => point.numbers));
-  const fields = [...latest.keys()].slice(0, maxFields);
-  const atFirst = fields.filter((name) => !isTimestamp(name, latest.get(name), end)).slice(0, chartedAtFirst);
-  const isShown = (name) => chosen.get(name) ?? atFirst.includes(name);
+  const fields = useMemo(() => fieldsOf(points), [points]);
+  const names = fields.map((field) => field.name);
+  const atFirst = fields.filter((field) => !field.isTime).slice(0, chartedAtFirst);
+  const isShown = (name) => chosen.get(name) ?? atFirst.some((field) => field.name === name);
   const toggle = (name) => setChosen(new Map(chosen).set(name, !isShown(name)));
 
   return html`
-    <${Card} title="Numbers" note="Select the fields to chart">
-      <div class="choice field-choice" role="group" aria-label="Fields">
-        ${fields.map((name) => html`<button type="button" aria-pressed=${isShown(name)} onClick=${() => toggle(name)}>${name}</button>`)}
-      </div>
-      <ul class="field-charts">
-        ${fields.filter(isShown).map((name) => html`<${Field} key=${name} name=${name} points=${points} seconds=${seconds} />`)}
-      </ul>
-    <//>`;
+    <ul class="field-charts">
+      ${names.filter(isShown).map((name) => html`<${Field} key=${name} name=${name} points=${points} seconds=${seconds} end=${end} />`)}
+    </ul>
+    <div class="choice field-choice" role="group" aria-label="Fields to chart">
+      ${names.map((name) => html`<button type="button" aria-pressed=${isShown(name)} onClick=${() => toggle(name)}>${name}</button>`)}
+    </div>`;
 }

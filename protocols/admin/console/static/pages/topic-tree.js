@@ -16,7 +16,7 @@ import {
   html,
 } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { count, plural, rate } from "../format.js";
+import { count, duration, plural, rate } from "../format.js";
 import { preview } from "../payload/viewer.js";
 import { defaultVhost, navigate, route, setQuery } from "../state.js";
 import { TopicKey } from "./topic-key.js";
@@ -84,7 +84,7 @@ async function watch(tree, vhost, filter, signal, changed) {
 
   function onLine({ interval_ms, topics, omitted }) {
     decay(tree.root, Math.max(1 - interval_ms / 1000 / rateSeconds, 0));
-    topics.forEach((message) => record(tree, message, message.messages));
+    topics.forEach((message) => record(tree, { ...message, timestamp: Date.now() }, message.messages));
     tree.omitted += omitted;
     changed({ tree });
   }
@@ -159,14 +159,14 @@ function flatten(node, depth, isOpen, rows) {
 const find = (tree, topic) => topic.split("/").reduce((node, level) => node?.children.get(level), tree?.root);
 
 function Row({ vhost, row: { node, depth, open, hidden }, onToggle }) {
-  const indent = { paddingLeft: `${1 + Math.min(depth, 12) * 1.1}rem` };
+  const indent = { paddingLeft: `${1 + Math.min(depth, 12) * 0.9}rem` };
   if (!node)
-    return html`<tr><td colspan="5" style=${indent}><${Muted}>${plural(hidden, "more level")}; narrow the filter to see them<//></td></tr>`;
-  const name = node.level ? html`<span class="name">${node.level}</span>` : html`<${Muted}>(empty)<//>`;
+    return html`<tr><td colspan="6" style=${indent}><${Muted}>${plural(hidden, "more level")}; narrow the filter to see them<//></td></tr>`;
+  const name = node.level ? html`<span class="name clipped">${node.level}</span>` : html`<${Muted}>(empty)<//>`;
   const select = () => setQuery({ topic: node.topic });
   return html`
     <tr aria-current=${route.get().query.topic === node.topic ? "true" : null}>
-      <td style=${indent}>
+      <td style=${indent}><div class="tree-level" title=${node.topic}>
         ${
           node.children.size
             ? html`<button type="button" aria-expanded=${open} onClick=${() => onToggle(node.topic, !open)}><${Icon} name=${open ? "chevron-down" : "chevron-right"} />${name}</button>
@@ -174,11 +174,12 @@ function Row({ vhost, row: { node, depth, open, hidden }, onToggle }) {
             ${node.last && html` <${Button} variant="quiet" icon="search" label="Open ${node.topic}" onClick=${select} />`}`
             : html`<button type="button" class="leaf" aria-label="Open ${node.topic}" onClick=${select}>${name}</button>`
         }
-      </td>
+      </div></td>
       <td class="clipped preview">${node.last?.retained && html`<${Badge}>retained<//> `}${node.last && preview(node.last)}</td>
-      <td class="text-end">${rate(node.rate)}</td>
+      <td class="text-end">${node.last?.timestamp > 0 && duration(Date.now() - node.last.timestamp)}</td>
+      <td class="text-end wide">${rate(node.rate)}</td>
       <td class="text-end wide">${count(node.messages)}</td>
-      <td class="text-end"><${Button} variant="quiet" icon="git-fork" label="Bind ${node.topic}" onClick=${() => bindBranch(vhost, node)}>Bind<//></td>
+      <td class="text-end"><${Button} variant="quiet" icon="git-fork" label="Bind ${node.topic}" onClick=${() => bindBranch(vhost, node)}><span class="wide">Bind</span><//></td>
     </tr>`;
 }
 
@@ -192,7 +193,7 @@ function Tree({ vhost, tree }) {
     <${Scroller}>
       <table class="table table-hover tree">
         <thead>
-          <tr><th>Topic</th><th>Last value</th><th class="text-end">Rate</th><th class="text-end wide">Messages</th><th><span class="visually-hidden">Actions</span></th></tr>
+          <tr><th>Topic</th><th>Last value</th><th class="text-end">Age</th><th class="text-end wide">Rate</th><th class="text-end wide">Messages</th><th><span class="visually-hidden">Actions</span></th></tr>
         </thead>
         <tbody>${rows.map((row) => html`<${Row} key=${row.node?.topic} vhost=${vhost} row=${row} onToggle=${onToggle} />`)}</tbody>
       </table>

@@ -49,9 +49,24 @@ const decoders = {
   protobuf: (data, { schema, type }) => decodeProtobuf(schema, type, data),
 };
 
-/** Returns [path, number] pairs. A value that is itself a number has the path "value". */
+// Digits with a leading zero, or more than a float can hold, are an identifier.
+const decimal = /^[+-]?(0|[1-9]\d{0,14})(\.\d+)?(e[+-]?\d{1,2})?$/i;
+const states = new Map(Object.entries({ true: 1, false: 0, on: 1, off: 0, online: 1, offline: 0 }));
+
+/** Returns [number] for a number, also in a string, [0 or 1, text] for a value with two states, and otherwise null. */
+function numberOf(value) {
+  if (Number.isFinite(value)) return [value];
+  if (typeof value !== "string" && typeof value !== "boolean") return null;
+
+  const text = String(value).trim();
+  if (decimal.test(text)) return [Number(text)];
+  return states.has(text.toLowerCase()) ? [states.get(text.toLowerCase()), text] : null;
+}
+
+/** Returns a list of [path, number, state]; see numberOf. A value that is itself a number has the path "value". */
 function numbersOf(value, path = [], found = []) {
-  if (Number.isFinite(value)) found.push([path.join(".") || "value", value]);
+  const number = numberOf(value);
+  if (number) found.push([path.join(".") || "value", ...number]);
   if (value === null || typeof value !== "object" || path.length === maxNumberDepth) return found;
 
   for (const [name, field] of Object.entries(value)) {
@@ -64,7 +79,7 @@ function parseIfJSON(text) {
   try {
     return JSON.parse(text);
   } catch {
-    return undefined; // plain text has no numbers
+    return text;
   }
 }
 
