@@ -163,7 +163,7 @@ func (c *conn) closeWithError(err error) {
 		c.logRefused(e.Error())
 	} else {
 		c.log.Info().Str("error", e.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
-			Msg("AMQP connection closed with an error")
+			Str("client", c.clientName).Msg("AMQP connection closed with an error")
 	}
 
 	c.setClosing(&wire.ConnectionClose{

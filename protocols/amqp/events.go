@@ -68,16 +68,25 @@ func (c *conn) recordEnd(err error) {
 		return
 	}
 
+	var cause error
 	reason := "connection lost"
 	switch forced := c.events.forced.Load(); {
 	case forced != nil:
 		reason = forced.Error()
 	case isException:
 		reason = e.Error()
+		if isViolation(e.code) {
+			cause = clientevent.ErrProtocol
+		}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		reason = "missed heartbeats"
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, errForced):
 		reason = err.Error()
 	}
-	c.record(clientevent.Disconnected, reason)
+	c.recordWithCause(clientevent.Disconnected, reason, cause)
+}
+
+// isViolation reports whether the code of a connection exception means that the client has broken a rule of the protocol.
+func isViolation(code wire.Code) bool {
+	return code == wire.NotAllowed || (code >= wire.FrameErrorCode && code <= wire.UnexpectedFrame)
 }

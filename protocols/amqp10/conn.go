@@ -283,6 +283,7 @@ func (c *conn) release() {
 // finish records why the connection ends, and tells the client if it can still be told.
 func (c *conn) finish(err error) {
 	var failure *wire.Error
+	var cause error
 	reason := "connection lost"
 	_, lost := errors.AsType[net.Error](err)
 
@@ -299,17 +300,29 @@ func (c *conn) finish(err error) {
 		failure = errorf(condLimit, "%v of %d bytes", err, c.bodies.Limit)
 	case !lost && !errors.Is(err, io.EOF) && !errors.Is(err, errSilent):
 		failure = asError(err)
+		if isViolation(failure.Condition) {
+			cause = clientevent.ErrProtocol
+		}
 	}
 
 	if failure != nil {
 		reason = failure.Error()
 		c.srv.refusals.Info().Str("error", reason).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.who.User).
-			Msg("AMQP 1.0 connection closed with an error")
+			Str("client", c.who.ID).Msg("AMQP 1.0 connection closed with an error")
 	}
 	if c.client != nil {
-		c.record(clientevent.Disconnected, reason)
+		c.recordWithCause(clientevent.Disconnected, reason, cause)
 	}
 	c.close(failure)
+}
+
+// isViolation reports whether the condition that ends a connection means that the client has broken a rule of the protocol.
+func isViolation(condition wire.Symbol) bool {
+	switch condition {
+	case condDecode, condFraming, condInvalidField, condIllegalState, condNotAllowed, condHandleInUse, condUnattachedHandle:
+		return true
+	}
+	return false
 }
 
 // close sends the close frame, at most once. It does not block.

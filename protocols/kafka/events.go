@@ -59,7 +59,12 @@ func (c *conn) recordDisconnect(err error) {
 	case err != nil && !errors.Is(err, io.EOF):
 		reason = err.Error()
 	}
-	c.record(clientevent.Disconnected, reason)
+
+	var cause error
+	if errors.Is(err, errFrame) {
+		cause = clientevent.ErrProtocol
+	}
+	c.recordWithCause(clientevent.Disconnected, reason, cause)
 }
 
 // recordDenials records the permission denials of a connection, whichever API they refuse.

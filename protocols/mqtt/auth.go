@@ -38,9 +38,10 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest, clientID str
 	case shown && (!given || c.server.certificateFirst):
 		given, c.mechanism = false, "EXTERNAL"
 		c.identity, err = c.server.node.Identify(ctx, auth.Credentials{
-			User:   certified,
-			Chains: listener.PeerChains(c.net),
-			Remote: remote,
+			User:          certified,
+			Chains:        listener.PeerChains(c.net),
+			Remote:        remote,
+			DefaultTenant: c.server.defaultTenant,
 		})
 	case given:
 		c.identity, err = c.checkPassword(req, clientID)
@@ -48,7 +49,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest, clientID str
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "",
 			"credentials are required: the host name is not in mqtt.ws_origins")
 	default:
-		c.identity, err = c.server.node.Anonymous(ctx, kernel.DefaultTenant, remote)
+		c.identity, err = c.server.node.Anonymous(ctx, c.server.defaultTenant, remote)
 	}
 
 	if err == nil && listener.Rebindable(c.net) && users.LoopbackOnly(c.identity.User) {
@@ -64,11 +65,12 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest, clientID str
 func (c *conn) checkPassword(req *wire.ConnectRequest, clientID string) (kernel.Identity, error) {
 	check := func(ctx context.Context) (kernel.Identity, error) {
 		return c.server.node.IdentifyIfReady(ctx, auth.Credentials{
-			User:       req.User,
-			Password:   string(req.Password),
-			Remote:     c.net.RemoteAddr(),
-			ClientID:   clientID,
-			HasSession: true,
+			User:          req.User,
+			Password:      string(req.Password),
+			Remote:        c.net.RemoteAddr(),
+			ClientID:      clientID,
+			HasSession:    true,
+			DefaultTenant: c.server.defaultTenant,
 		})
 	}
 	if c.publishFollows() {
@@ -157,7 +159,7 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 }
 
 func (c *conn) beginExchange(method string) error {
-	s, ok := c.server.node.BeginScram(method, "", c.net.RemoteAddr())
+	s, ok := c.server.node.BeginScram(method, c.server.defaultTenant, c.net.RemoteAddr())
 	if !ok {
 		return newError(wire.BadAuthMethod, "the authentication method is not supported")
 	}

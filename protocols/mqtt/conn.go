@@ -83,16 +83,17 @@ type conn struct {
 	unblock  context.CancelFunc // ends the wait of a blocked publish; nil without one
 	noLeader atomic.Bool        // publishes cannot be accepted because the node has no lease
 
-	tap     packettrace.Tap        // safe for concurrent use
-	acks    ackQueue               // its own lock
-	out     sender                 // its own lock
-	reading atomic.Bool            // the reader waits for input
-	ended   atomic.Bool            // end was called
-	stopped atomic.Bool            // the server is stopping: drain, then close
-	taken   atomic.Bool            // another connection wants the session: handle the input, then close
-	reason  atomic.Pointer[string] // for the disconnected event; set by end
-	endText atomic.Pointer[string] // for the client event; set by end if the server has a reason
-	writer  sync.WaitGroup         // done when the last writer has returned
+	tap      packettrace.Tap        // safe for concurrent use
+	acks     ackQueue               // its own lock
+	out      sender                 // its own lock
+	reading  atomic.Bool            // the reader waits for input
+	ended    atomic.Bool            // end was called
+	stopped  atomic.Bool            // the server is stopping: drain, then close
+	taken    atomic.Bool            // another connection wants the session: handle the input, then close
+	reason   atomic.Pointer[string] // for the disconnected event; set by end
+	endText  atomic.Pointer[string] // for the client event; set by end if the server has a reason
+	violated atomic.Bool            // set by end for a protocol error
+	writer   sync.WaitGroup         // done when the last writer has returned
 }
 
 // readerState is what a connection needs only while its reader runs.
@@ -300,6 +301,7 @@ func (c *conn) end(code wire.Code, text string, err error) {
 		return
 	}
 
+	c.violated.Store(isViolation(code))
 	c.ended.Store(true)
 	text = shorten(text)
 	if e, ok := errors.AsType[*wire.Error](err); ok && isLimit(e.Code) {

@@ -57,6 +57,9 @@ func (c *conn) recordRefusedConnect(req *wire.ConnectRequest, err error) {
 	id := c.identity
 	if id.User == "" {
 		id = users.Claimed(req.User)
+		if id.User == req.User {
+			id.Tenant = c.server.defaultTenant
+		}
 	}
 	reason := err.Error()
 	if e, ok := errors.AsType[*wire.Error](err); ok {
@@ -75,5 +78,13 @@ func (c *conn) recordDisconnect() {
 	} else if text := c.endText.Load(); text != nil {
 		reason = *text
 	}
-	c.record(clientevent.Disconnected, reason)
+
+	var cause error
+	if c.violated.Load() {
+		cause = clientevent.ErrProtocol
+		c.server.refusals.Warn().Str("error", shorten(reason)).Str("client", c.clientID).Str("user", c.identity.User).
+			Str("vhost", c.identity.Tenant).Stringer("remote", c.net.RemoteAddr()).
+			Msg("MQTT client violated the protocol; the connection is closed")
+	}
+	c.recordWithCause(clientevent.Disconnected, reason, cause)
 }

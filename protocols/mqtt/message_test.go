@@ -91,7 +91,7 @@ func TestRecordToMessage(t *testing.T) {
 		{"MQTT QoS 0", "a/b", []string{"mq.qos", "0"}, "a/#", "a/b q0"},
 		{"AMQP topic exchange", "a.b.c", []string{"mq.exchange", "amq.topic"}, "q", "a/b/c q1"},
 		{"AMQP default exchange", "my.queue", []string{"mq.exchange", ""}, "my.queue", "my.queue q1"},
-		{"AMQP not persistent", "k", []string{"mq.exchange", "x", "mq.qos", "0"}, "q", "k q0"},
+		{"AMQP not persistent", "k", []string{"mq.exchange", "x", "mq.delivery-mode", "1"}, "q", "k q1"},
 		{"AMQP delivery mode not set", "k", []string{"mq.exchange", "x", "mq.qos", ""}, "q", "k q1"},
 		{"AMQP fanout without key", "", []string{"mq.exchange", "fan"}, "orders", "orders q1"},
 		{"AMQP key with wildcards", "a.*.#", []string{"mq.exchange", "amq.topic"}, "q", "a/*/* q1"},

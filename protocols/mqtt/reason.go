@@ -108,6 +108,17 @@ func isLimit(c wire.Code) bool {
 	return c == wire.QuotaExceeded || c == wire.PacketTooLarge || c == wire.ReceiveMaximumExceeded || c == wire.TopicAliasInvalid
 }
 
+// isViolation reports whether a reason code means that the client has broken a rule of the protocol (4.13). Exceeding a limit
+// that CONNACK states is such an error.
+func isViolation(c wire.Code) bool {
+	switch c {
+	case wire.MalformedPacket, wire.ProtocolError, wire.TopicFilterInvalid, wire.TopicNameInvalid, wire.BadAuthMethod,
+		wire.PacketTooLarge, wire.ReceiveMaximumExceeded, wire.TopicAliasInvalid:
+		return true
+	}
+	return false
+}
+
 // reasonDisconnect is the reason in the disconnected event after a normal DISCONNECT.
 const reasonDisconnect = "disconnect"
 
@@ -118,6 +129,8 @@ func disconnectReason(code wire.Code, err error) string {
 		return "disconnect_with_will"
 	case isLimit(code):
 		return "limit_exceeded"
+	case isViolation(code):
+		return "protocol_error"
 	}
 
 	switch code {
@@ -133,8 +146,6 @@ func disconnectReason(code wire.Code, err error) string {
 		return "administrative_action"
 	case wire.NotAuthorized, wire.BadCredentials:
 		return "not_authorized"
-	case wire.MalformedPacket, wire.ProtocolError, wire.TopicFilterInvalid, wire.TopicNameInvalid:
-		return "protocol_error"
 	}
 	return "server_error"
 }

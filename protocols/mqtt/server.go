@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync"
@@ -112,6 +113,8 @@ type Config struct {
 	Broker *broker.Broker
 	Logger zerolog.Logger
 	Limits Limits
+	// DefaultTenant is the tenant of a client for which neither the login nor its authenticator names one. Empty means "/".
+	DefaultTenant string
 	// CertificateFirst lets a client's certificate name the user even when
 	// CONNECT has a user name.
 	CertificateFirst bool
@@ -130,13 +133,14 @@ type Server struct {
 	node   node
 	limits Limits
 	log    zerolog.Logger
-	// refusals logs refused connections. It is rate limited, so that a reconnect loop cannot flood the log.
+	// refusals logs refused connections and protocol errors. It is rate limited, so that a reconnect loop cannot flood the log.
 	refusals zerolog.Logger
 	// limitLog logs the limits that connected clients reach, with the same rate limit.
 	limitLog zerolog.Logger
 	conns    listener.Group
 	// certificateFirst is Config.CertificateFirst.
 	certificateFirst bool
+	defaultTenant    string
 	clientIDs        ClientIDRule
 	closeOnDenial    bool
 	allowDuplicates  bool
@@ -158,13 +162,14 @@ func NewServer(c Config) *Server {
 	s := newServer(brokerNode{c.Broker}, c.Limits, c.Logger)
 	s.certificateFirst = c.CertificateFirst
 	s.allowDuplicates = c.AllowDuplicates
+	s.defaultTenant = cmp.Or(c.DefaultTenant, s.defaultTenant)
 	s.clientIDs = c.ClientIDs
 	s.closeOnDenial = c.CloseOnDenial
 	return s
 }
 
 func newServer(n node, l Limits, log zerolog.Logger) *Server {
-	s := &Server{node: n, limits: l.withDefaults(), log: log, open: map[*conn]struct{}{}}
+	s := &Server{node: n, limits: l.withDefaults(), log: log, open: map[*conn]struct{}{}, defaultTenant: kernel.DefaultTenant}
 	s.refusals = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.limitLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.queued = &account.Pool{Limit: s.limits.OutTotal}

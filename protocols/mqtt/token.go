@@ -31,9 +31,10 @@ func (c *conn) identifyToken(data []byte, tenant string) (id kernel.Identity, er
 	}
 
 	id, err = c.server.node.Identify(c.ctx, auth.Credentials{
-		Tenant: cmp.Or(o.Tenant, tenant),
-		Token:  o.Token,
-		Remote: c.net.RemoteAddr(),
+		Tenant:        cmp.Or(o.Tenant, tenant),
+		Token:         o.Token,
+		Remote:        c.net.RemoteAddr(),
+		DefaultTenant: c.server.defaultTenant,
 	})
 	if err != nil {
 		return id, err

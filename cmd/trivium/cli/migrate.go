@@ -123,6 +123,9 @@ func (m *migration) run() error {
 	}
 
 	m.printOnce(amqp10Warning)
+	if m.source.hasMQTTListener() {
+		m.printOnce(mqttWarning)
+	}
 	foreign := m.foreignConnections()
 	if !m.finish {
 		for _, line := range foreign {
@@ -190,6 +193,11 @@ func (m *migration) printDifferences() (int, error) {
 // amqp10Warning is printed even if RabbitMQ has no AMQP 1.0 connection, because such a publisher may be offline.
 const amqp10Warning = "warning: messages are moved over AMQP 0-9-1, so those that were published with AMQP 1.0 lose properties such as " +
 	"subject, to and group-sequence; let their consumers empty such queues at RabbitMQ"
+
+// mqttWarning is about settings that RabbitMQ's management API does not show.
+const mqttWarning = "warning: RabbitMQ has an MQTT listener, and settings such as mqtt.vhost and mqtt.exchange are not migrated; " +
+	"before MQTT clients switch, read " +
+	"https://github.com/trivium-mq/trivium/blob/main/docs/guides/migrate-from-rabbitmq.md#mqtt-clients"
 
 // checkPulledExist returns an error if --pull names a queue that RabbitMQ lacks, or has in several of the
 // selected virtual hosts.

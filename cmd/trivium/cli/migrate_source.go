@@ -126,7 +126,7 @@ func (r *rabbitMQ) findListener(apiURL *url.URL) (string, error) {
 		}
 	}
 
-	for _, port := range r.listenerPorts() {
+	for _, port := range r.probeListeners(api.CheckPort.Call(api.PortPath{Port: "1"})).Ports {
 		listener := url.URL{
 			Scheme: scheme,
 			Host:   net.JoinHostPort(apiURL.Hostname(), strconv.Itoa(port)),
@@ -150,23 +150,40 @@ func (r *rabbitMQ) findListener(apiURL *url.URL) (string, error) {
 // probeTimeout limits the AMQP handshake at a port whose protocol is unknown.
 const probeTimeout = 5 * time.Second
 
-// listenerPorts returns RabbitMQ's ports, or nil. RabbitMQ's overview lacks the ports if statistics are turned off. The
-// response to a health check of an unused port, here port 1, still lists them.
-func (r *rabbitMQ) listenerPorts() []int {
-	probe := api.CheckPort.Call(api.PortPath{Port: "1"})
+// activeListeners is the part of a failed health check that lists what RabbitMQ does listen on.
+type activeListeners struct {
+	Ports     []int
+	Protocols []string
+}
+
+// probeListeners runs a health check for a port or protocol that is not in use. Unlike the overview, its response lists the
+// listeners even if statistics are turned off. The result is empty if the request fails.
+func (r *rabbitMQ) probeListeners(probe api.Call) (active activeListeners) {
 	req, err := http.NewRequestWithContext(r.api.ctx, http.MethodGet, r.api.base+probe.URL(), nil)
 	if err != nil {
-		return nil
+		return active
 	}
 	req.SetBasicAuth(r.api.user, r.api.password)
 	resp, err := r.api.http.Do(req)
 	if err != nil {
-		return nil
+		return active
 	}
 	defer resp.Body.Close()
-	var check struct{ Ports []int }
-	_ = json.NewDecoder(resp.Body).Decode(&check) // another response has no ports
-	return check.Ports
+
+	_ = json.NewDecoder(resp.Body).Decode(&active) // another response has no listeners
+	return active
+}
+
+// hasMQTTListener reports whether RabbitMQ is known to serve MQTT, over TCP, TLS or WebSocket.
+func (r *rabbitMQ) hasMQTTListener() bool {
+	protocols := r.probeListeners(api.CheckProtocol.Call(api.ProtocolPath{Protocol: "none"})).Protocols
+
+	var overview struct{ Listeners []struct{ Protocol string } }
+	_ = r.api.do(api.GetOverview.Call(none), &overview) // it only adds the listeners of other nodes
+	for _, l := range overview.Listeners {
+		protocols = append(protocols, l.Protocol)
+	}
+	return strings.Contains(strings.Join(protocols, " "), "mqtt")
 }
 
 // uri returns the AMQP URI of a virtual host, with the password.

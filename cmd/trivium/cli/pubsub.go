@@ -42,7 +42,7 @@ func (s *serverFlags) register(cmd *cobra.Command) {
 	f.StringVar(&s.login.user, "user", "", "user `name` (default $"+envUser+", or anonymous)")
 	f.StringVar(&s.login.password, "password", "", "password (default $"+envPassword+")")
 	s.login.register(f)
-	f.StringVarP(&s.login.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+")")
+	f.StringVarP(&s.login.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+", or mqtt.default_tenant over MQTT)")
 	f.BoolVar(&s.secure, "tls", false, "connect with TLS")
 	f.StringVar(&s.login.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the broker; implies --tls")
 	f.StringVar(&s.certFile, "cert-file", "",

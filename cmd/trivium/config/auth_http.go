@@ -137,6 +137,9 @@ func (c *Config) checkAuthHTTP(p *problems) {
 
 	if a.IsEMQX() {
 		a.parseEMQX(func(key string, err error) { p.add("auth_http."+key, "%v", err) })
+		if len(a.Tenants) == 0 && c.MQTT.DefaultTenant != kernel.DefaultTenant {
+			p.warn("auth_http.tenants", "is empty, so the users of the HTTP backend enter the tenant /, and not mqtt.default_tenant")
+		}
 		if a.TopicPath == "" && len(a.Roles) == 0 {
 			p.add("auth_http.topic_path", "the emqx format needs this URL or auth_http.roles, to decide about topics")
 		}

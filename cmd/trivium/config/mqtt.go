@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // MQTT configures the MQTT 3.1.1 and 5 listeners.
@@ -18,6 +20,7 @@ type MQTT struct {
 	ProxyProtocol    string        `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether MQTT connections start with a PROXY protocol header"`
 	ClientAuth       string        `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for MQTT over TLS; empty uses tls.client_auth"`
 	CertificateFirst bool          `key:"certificate_first" default:"false" about:"identify an MQTT client by its certificate even if it also sends a user name"`
+	DefaultTenant    string        `key:"default_tenant" default:"/" about:"''tenant'' of an MQTT client if neither its login nor its authenticator names one"`
 	ClientID         string        `key:"client_id" default:"any" choice:"any|username|username_prefix|certificate" about:"client IDs that an MQTT client may use: any, its user name, its user name with an optional colon and suffix, or the name in its certificate"`
 	CloseOnDenial    bool          `key:"close_on_denial" default:"false" about:"close an MQTT 3 connection that publishes without permission, instead of acknowledging and dropping the message"`
 	MaxConnections   int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open MQTT connections; 0 = only connections.max applies"`
@@ -57,6 +60,9 @@ func (m *MQTT) sessionExpiry() time.Duration {
 
 func (m *MQTT) check(p *problems) {
 	wholeSeconds(p, "mqtt.max_keep_alive", m.MaxKeepAlive)
+	if err := kernel.CheckName("tenant", m.DefaultTenant); err != nil {
+		p.add("mqtt.default_tenant", "%v", err)
+	}
 	if m.WSPath != "" && m.WSPath[0] != '/' {
 		p.add("mqtt.ws_path", "%q does not begin with /", m.WSPath)
 	}

@@ -67,7 +67,8 @@ func DefaultAddress(protocol string, secure bool) string {
 
 // login returns the user name for MQTT and Kafka, which select a tenant as tenant:user.
 func (s *Server) login() string {
-	if s.Tenant != "" && s.Tenant != "/" {
+	isImplied := s.Tenant == "/" && s.Protocol != MQTT // MQTT has the setting mqtt.default_tenant
+	if s.Tenant != "" && !isImplied {
 		return s.Tenant + ":" + s.User
 	}
 	return s.User

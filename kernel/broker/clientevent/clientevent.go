@@ -91,10 +91,13 @@ func (l *Log) AddWithCause(c Client, remote net.Addr, kind Kind, reason string, 
 	}
 	host, port := splitAddress(remote)
 	e := entry{kind: kind, reason: cut(reason, maxReason), time: time.Now().UnixNano(), port: int32(port), count: 1}
-	if kind == Connected || kind == Disconnected {
-		l.connections.add(c, host, e, false)
-	} else {
+	isRefusal := kind != Connected && kind != Disconnected
+	if isRefusal {
 		l.refusals.add(c, host, e, true)
+	} else {
+		l.connections.add(c, host, e, false)
+	}
+	if isRefusal || errors.Is(cause, ErrProtocol) {
 		l.countRefusal(c, kind, e.reason, cause)
 	}
 }
@@ -130,7 +133,15 @@ var refusedOperations = map[Kind]kernel.RefusedOperation{
 	SubscribeRefused: kernel.RefusedSubscription,
 	PublishRefused:   kernel.RefusedPublish,
 	RequestRefused:   kernel.RefusedRequest,
+	Disconnected:     kernel.RefusedConnection,
 }
+
+// ErrProtocol is the cause of a Disconnected event if the client has broken a rule of its protocol. Such an event also
+// counts as a refusal.
+var ErrProtocol = errors.New("protocol error")
+
+// RefusalProtocolError is the reason of a refusal whose cause is ErrProtocol.
+const RefusalProtocolError kernel.RefusalReason = "protocol_error"
 
 // RefusalMissingTopic is the reason of a refusal whose cause is a MissingTopicError. The Object of such a refusal is
 // the topic's name.
@@ -170,6 +181,8 @@ func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 		return
 	case kind == LoginRefused: // the tenant is unverified, so the refusal must not be attributed to it
 		refusal.Tenant = ""
+	case errors.Is(cause, ErrProtocol):
+		refusal.Reason = RefusalProtocolError
 	}
 	l.Refusals.Add(refusal)
 }

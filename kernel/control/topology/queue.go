@@ -152,7 +152,7 @@ func (c *Client) deleteQueue(name string, conditions func(shareGroup) datagroup.
 		if !ok {
 			return c.s.update(ctx, c.tenant, func(*change) error { return nil }) // another client may be deleting it
 		}
-		if err := c.checkOwner(g.topic); err != nil {
+		if err := cmp.Or(c.checkOwner(g.topic), c.checkNotOfShovel(g.Address)); err != nil {
 			return err
 		}
 

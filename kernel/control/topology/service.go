@@ -102,6 +102,8 @@ type Service struct {
 		mu        sync.Mutex
 		next, end int64
 	}
+
+	isShovelQueue func(kernel.ShareGroupAddress) bool // see ProtectShovelQueues; may be nil
 }
 
 // New returns a service and registers it as the host's OnIdle hook.

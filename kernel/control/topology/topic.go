@@ -212,7 +212,8 @@ func (c *Client) DeleteTopic(_ context.Context, name string) error {
 		if !ok || !offeredAsLog(t) {
 			return NoTopic(name)
 		}
-		if err := cmp.Or(c.checkOwner(t), checkUnowned(state, t, nil, false)); err != nil {
+		queue := kernel.QueueAddress(t.Tenant, name)
+		if err := cmp.Or(c.checkOwner(t), c.checkNotOfShovel(queue), checkUnowned(state, t, nil, false)); err != nil {
 			return err
 		}
 

@@ -86,19 +86,21 @@ func (m *Manager) Identify(ctx context.Context, c auth.Credentials) (kernel.Iden
 	if err != nil {
 		return kernel.Identity{}, err
 	}
-	return a.Identity(cmp.Or(c.Tenant, tenant, kernel.DefaultTenant)), nil
+	return a.Identity(cmp.Or(c.Tenant, tenant, c.DefaultTenant, kernel.DefaultTenant)), nil
 }
 
 // selectTenant splits a user name of the form "tenant:user", unless an authenticator takes the whole name. A
-// certificate's name selects a tenant only for a local user.
+// certificate's name selects a tenant only for a local user. With a password, the prefix "/:" always selects "/".
 func (m *Manager) selectTenant(c *auth.Credentials) {
-	tenant, user := m.splitLogin("", c.User)
+	tenant, user := m.splitLogin(c.User)
 	_, isLocal := m.Directory().User(user)
 
 	l, _ := m.claim(c)
 	takesWholeName := l != nil && (len(c.Chains) > 0 || (l.WholeNames && !isLocal))
 	if !takesWholeName {
 		c.Tenant, c.User = tenant, user
+	} else if name, ok := strings.CutPrefix(c.User, kernel.DefaultTenant+":"); ok && len(c.Chains) == 0 {
+		c.Tenant, c.User = kernel.DefaultTenant, name
 	}
 }
 

@@ -1,6 +1,7 @@
 package users
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -8,8 +9,8 @@ import (
 
 // Claimed returns the unverified identity in a login name of the form "user" or "tenant:user".
 func Claimed(login string) kernel.Identity {
-	tenant, user := splitUser("", login)
-	return kernel.Identity{User: user, Tenant: tenant}
+	tenant, user := splitUser(login)
+	return kernel.Identity{User: user, Tenant: cmp.Or(tenant, kernel.DefaultTenant)}
 }
 
 // ClaimedUser returns the unverified user name of the exchange, or "" before the first message.
@@ -17,10 +18,10 @@ func (s *Scram) ClaimedUser() string { return s.user }
 
 // splitLogin splits "tenant:user" like splitUser, but allows for user names that contain colons, as Kafka's do. It
 // splits at the last colon that separates an existing tenant from a local user. If there is no such colon and a local
-// user has the whole name, that user logs in to the default tenant.
-func (m *Manager) splitLogin(tenant, login string) (string, string) {
-	if tenant != "" || len(login) > 2*kernel.MaxName+1 {
-		return splitUser(tenant, login)
+// user has the whole name, the tenant is empty.
+func (m *Manager) splitLogin(login string) (tenant, user string) {
+	if len(login) > 2*kernel.MaxName+1 {
+		return splitUser(login)
 	}
 
 	state, directory := m.cfg.View.State(), m.Directory()
@@ -33,7 +34,7 @@ func (m *Manager) splitLogin(tenant, login string) (string, string) {
 	}
 
 	if _, isUser := directory.User(login); isUser {
-		return kernel.DefaultTenant, login
+		return "", login
 	}
-	return splitUser("", login)
+	return splitUser(login)
 }

@@ -49,16 +49,12 @@ func (m *Manager) current() bool {
 var errNoLease = kernel.NewError(kernel.CodeUnavailable,
 	"cannot verify the login: this node is starting or cannot reach a majority of the cluster")
 
-// splitUser takes the tenant out of "tenant:user", at the last colon, as
-// RabbitMQ does.
-func splitUser(tenant, user string) (string, string) {
-	if tenant != "" {
-		return tenant, user
+// splitUser splits "tenant:user" at the last colon, as RabbitMQ does. Without a colon, the tenant is empty.
+func splitUser(login string) (tenant, user string) {
+	if i := strings.LastIndexByte(login, ':'); i >= 0 {
+		return login[:i], login[i+1:]
 	}
-	if i := strings.LastIndexByte(user, ':'); i >= 0 {
-		return user[:i], user[i+1:]
-	}
-	return kernel.DefaultTenant, user
+	return "", login
 }
 
 // checkPassword returns the local user with a password. remote is used for guest's loopback rule

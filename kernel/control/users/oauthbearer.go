@@ -39,10 +39,8 @@ func ParseOAuthBearer(message []byte) (OAuthBearer, error) {
 		return OAuthBearer{}, errMalformedOAuthBearer
 	}
 
-	o := OAuthBearer{User: saslNameEscapes.Replace(name)}
-	if strings.Contains(o.User, ":") {
-		o.Tenant, o.User = splitUser("", o.User)
-	}
+	var o OAuthBearer
+	o.Tenant, o.User = splitUser(saslNameEscapes.Replace(name))
 	for pair := range strings.SplitSeq(pairs, "\x01") {
 		switch key, value, _ := strings.Cut(pair, "="); key {
 		case "tenant":

@@ -1,6 +1,7 @@
 package users
 
 import (
+	"cmp"
 	"context"
 	"net"
 
@@ -22,8 +23,8 @@ type Scram struct {
 // ScramMechanisms lists the mechanisms that BeginScram supports.
 func ScramMechanisms() []string { return []string{auth.ScramSHA256, auth.ScramSHA512} }
 
-// BeginScram begins a login with a SCRAM mechanism. The other arguments are those
-// of Authenticate. ok is false for a mechanism that is not known.
+// BeginScram begins a login with a SCRAM mechanism. tenant applies unless the user name selects one, and empty means
+// kernel.DefaultTenant. ok is false for a mechanism that is not known.
 func (m *Manager) BeginScram(mechanism, tenant string, remote net.Addr) (s *Scram, ok bool) {
 	exchange, ok := auth.NewScram(mechanism)
 	if !ok {
@@ -84,7 +85,10 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 
 // key finds the key of the name in the client's first message.
 func (s *Scram) key(name string) (kernel.ScramKey, bool) {
-	s.tenant, s.user = s.m.splitLogin(s.tenant, name)
+	tenant, user := s.m.splitLogin(name)
+	s.tenant = cmp.Or(tenant, s.tenant, kernel.DefaultTenant)
+	s.user = user
+
 	u, _ := s.m.Directory().User(s.user)
 	return auth.ScramKeyOf(u, s.user, s.exchange.Mechanism(), s.m.cfg.Secret)
 }

@@ -166,10 +166,8 @@ func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user s
 	case !p.Has(HasDeliveryMode):
 		b.add(kernel.HeaderQoS, []byte{})
 	case p.DeliveryMode != deliveryPersistent:
-		b.add(kernel.HeaderQoS, bytesOf("0"))
-		if p.DeliveryMode != deliveryTransient {
-			b.add(kernel.HeaderDeliveryMode, b.number(int64(p.DeliveryMode)))
-		}
+		// Mode 1 is the default of several libraries. As QoS 0, their messages would not wait for an offline MQTT client.
+		b.add(kernel.HeaderDeliveryMode, b.number(int64(p.DeliveryMode)))
 	}
 
 	for i := range textProperties {

@@ -150,7 +150,7 @@ func TestStoredRecords(t *testing.T) {
 	}{
 		{"nothing set", Properties{}, `key=rk mq.exchange="x" mq.qos=""`},
 		{"persistent", Properties{Flags: HasDeliveryMode, DeliveryMode: 2}, `key=rk mq.exchange="x"`},
-		{"transient", Properties{Flags: HasDeliveryMode, DeliveryMode: 1}, `key=rk mq.exchange="x" mq.qos="0"`},
+		{"transient", Properties{Flags: HasDeliveryMode, DeliveryMode: 1}, `key=rk mq.exchange="x" mq.delivery-mode="1"`},
 		{"texts", table(fieldtable.Field{Name: "a", Value: "1"}, fieldtable.Field{Name: "a", Value: "2"},
 			fieldtable.Field{Name: "type", Value: "t"}, fieldtable.Field{Name: "v"}),
 			`key=rk mq.exchange="x" a="1" a="2" mq.user.type="t" v=null`},

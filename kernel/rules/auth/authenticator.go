@@ -21,6 +21,8 @@ type Credentials struct {
 	// Tenant is empty if the protocol has no field for it. User may then be "tenant:user".
 	Tenant, User string
 	Password     string
+	// DefaultTenant applies if neither the login nor its authenticator names a tenant. Empty means kernel.DefaultTenant.
+	DefaultTenant string
 	// Token is a bearer token from a mechanism that carries nothing else. It is never compared
 	// with a password.
 	Token string
@@ -57,7 +59,7 @@ var ErrUnenforced = errors.New("the answer has a restriction that the broker doe
 // Claims are what an Authenticator has verified.
 type Claims struct {
 	Name        string
-	Tenant      string // for a client that names none; empty means kernel.DefaultTenant
+	Tenant      string // for a client that names none; empty means Credentials.DefaultTenant
 	Roles, Tags []string
 	Rules       []kernel.Rule
 	// OnlyRoles means that the authenticator is not asked about permissions, although it is an access.Authorizer.

@@ -27,6 +27,8 @@ var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 		"Lower the load, or raise the quota if one is the cause, or check the disks and processors of the nodes."},
 	clientevent.RefusalMissingTopic: {"name a missing topic",
 		"Create the topic, or correct its name in the client."},
+	clientevent.RefusalProtocolError: {"are closed for protocol errors",
+		"Correct what the client sends. The client events list each such client."},
 	kernel.RefusalOther: {"are refused", "Correct the client, or create what it uses."},
 }
 

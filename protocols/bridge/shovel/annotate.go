@@ -3,6 +3,7 @@ package shovel
 import (
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
@@ -20,6 +21,7 @@ func annotate(spec *Spec, cluster string, m *Message) error {
 	var from amqpmessage.Reader
 	from.Read(m.View, m.Topic)
 	p := &from.Properties
+	mode := p.DeliveryMode
 	if err := setProperties(p, spec); err != nil {
 		return err
 	}
@@ -45,6 +47,15 @@ func annotate(spec *Spec, cluster string, m *Message) error {
 	r, err := amqpmessage.FromBroker(from.Exchange, from.Key, p, m.View.Value)
 	if err != nil {
 		return err
+	}
+
+	// AMQP's properties cannot express the QoS of an MQTT publish.
+	if qos, _ := reserved(m.View, kernel.HeaderQoS); len(qos) > 0 {
+		removeHeaders(r, kernel.HeaderQoS, kernel.HeaderDeliveryMode)
+		addHeader(r, kernel.HeaderQoS, qos)
+		if _, wasStated := reserved(m.View, kernel.HeaderDeliveryMode); wasStated || p.DeliveryMode != mode {
+			addHeader(r, kernel.HeaderDeliveryMode, strconv.AppendUint(nil, uint64(p.DeliveryMode), 10))
+		}
 	}
 
 	if _, died := reserved(m.View, kernel.HeaderDeath); !died { // any x-death is a client's

@@ -11,6 +11,7 @@ import (
 // maxHangUps is how often a broker must hang up on a message before that counts as a denial.
 const maxHangUps = 3
 
+// errBehindDenied is the outcome of a message that was not sent. It never makes that message a dead letter.
 var errBehindDenied = Denial(errors.New("an earlier message for the same topic is denied"))
 
 // destination is what another broker permits or denies: an MQTT topic, or an exchange and a routing key.

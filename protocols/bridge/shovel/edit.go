@@ -19,7 +19,17 @@ func (e *Endpoint) collects() bool { return e.Exchange != nil || e.Protocol == M
 
 // sameSession reports whether other reads the queue or session in which a remote source collects messages.
 func (e *Endpoint) sameSession(other *Endpoint) bool {
-	return other.Remote() && other.collects() && e.Protocol == other.Protocol && e.broker() == other.broker()
+	sameKind := other.Remote() && other.collects() && e.Protocol == other.Protocol
+	return sameKind && e.broker() == other.broker() && e.clientID() == other.clientID()
+}
+
+// clientID returns the MQTT client ID that a remote endpoint states, or "".
+func (e *Endpoint) clientID() string {
+	u, err := ParseURI(e.URIs[0])
+	if err != nil {
+		return ""
+	}
+	return u.Query().Get(ParameterClientID)
 }
 
 // inherit takes over the progress and the remote backlog of the definition that s replaces.

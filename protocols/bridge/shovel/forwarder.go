@@ -192,7 +192,8 @@ func (f *forwarder) attempt(ctx, grace context.Context, batch []*Message) (int, 
 	}
 
 	for _, m := range batch[:n] {
-		if isDenial(m.Err) && f.denied.wasOvertaken(m) {
+		deniedByTarget := isDenial(m.Err) && !errors.Is(m.Err, errBehindDenied)
+		if deniedByTarget && f.denied.wasOvertaken(m) {
 			m.Invalid = fmt.Errorf("%v, before and after it accepted a message for another topic", m.Err)
 			m.Err = Refusal(m.Invalid)
 		}

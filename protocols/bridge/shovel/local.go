@@ -5,6 +5,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -262,6 +264,20 @@ func (s *Service) declareQueue(ctx context.Context, c *topology.Client, e *Endpo
 	}
 	_, err = c.DeclareQueue(ctx, topology.QueueSpec{Name: e.Queue, Durable: true, Arguments: arguments})
 	return err
+}
+
+// isOwnQueue reports whether an existing shovel has declared a queue or share group for itself.
+func (s *Service) isOwnQueue(addr kernel.ShareGroupAddress) bool {
+	if !strings.HasPrefix(addr.Group, ownPrefix) {
+		return false
+	}
+
+	state := s.cfg.View.State()
+	return slices.ContainsFunc(s.specs(state, topology.ShovelPrefix), func(spec *Spec) bool {
+		_, own := sourceQueue(state, spec)
+		_, g := findSource(state, spec)
+		return own && g != nil && g.Address == addr
+	})
 }
 
 // deleteOwnQueue deletes the queue that a shovel has declared for itself, if there is one.

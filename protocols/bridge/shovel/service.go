@@ -94,6 +94,7 @@ func New(cfg Config) *Service {
 	s.unwatch = cfg.View.Watch(s.watch)
 	s.uses.load(cfg.View)
 	cfg.Host.OnUse(s.uses.of)
+	cfg.Topology.ProtectShovelQueues(s.isOwnQueue)
 	cfg.Host.OnSplit(s.leavingKeys)
 	return s
 }

@@ -37,7 +37,7 @@ func (b *RabbitMQ) Claim(c *auth.Credentials) (name string, ok bool) { return c.
 func (b *RabbitMQ) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.Claims, error) {
 	v := url.Values{"username": {c.User}, "password": {c.Password}}
 	if c.HasSession {
-		v.Set("vhost", cmp.Or(c.Tenant, kernel.DefaultTenant))
+		v.Set("vhost", cmp.Or(c.Tenant, c.DefaultTenant, kernel.DefaultTenant))
 		v.Set("client_id", c.ClientID)
 	}
 
