@@ -9,7 +9,7 @@ const (
 	HeaderExchange     = "mq.exchange"      // source exchange; present on every exchange publish
 	HeaderRoute        = "mq.rk"            // routing key or topic name, only when it is not the record key
 	HeaderQoS          = "mq.qos"           // "0", "1", "2"; absent = 1; empty = not stated
-	HeaderDeliveryMode = "mq.delivery-mode" // decimal, only for an AMQP delivery mode other than 1 and 2
+	HeaderDeliveryMode = "mq.delivery-mode" // decimal; absent = 1 with QoS 0, and otherwise 2
 	HeaderExpiresAt    = "mq.expires-at"    // absolute, milliseconds since 1970, decimal
 	HeaderRetain       = "mq.retain"        // "1"
 	HeaderOrigin       = "mq.origin"        // publisher's client ID, for No Local subscriptions

@@ -2009,6 +2009,10 @@ paths:
           in: query
           description: Empty for the first page, and then the cursor of the previous page.
           schema: {type: string}
+        - name: filters
+          in: query
+          description: Adds the filters of each session.
+          schema: {type: boolean}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
         - {$ref: '#/components/parameters/name'}
@@ -2038,6 +2042,10 @@ paths:
           in: query
           description: Empty for the first page, and then the cursor of the previous page.
           schema: {type: string}
+        - name: filters
+          in: query
+          description: Adds the filters of each session.
+          schema: {type: boolean}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
         - {$ref: '#/components/parameters/name'}
@@ -5752,6 +5760,11 @@ components:
         durable: {type: boolean}
         expires_at: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         expiry_seconds: {type: integer, format: int64, description: -1 means never}
+        filters:
+          type: array
+          description: filters has up to 4 KiB of the filters that are not shared, if a list was asked for them.
+          items: {type: string}
+          x-omitempty: true
         incomplete:
           type: boolean
           description: incomplete is set if a leader did not answer, or could not count the messages in time.
@@ -5774,6 +5787,11 @@ components:
         durable: {type: boolean}
         expires_at: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         expiry_seconds: {type: integer, format: int64, description: -1 means never}
+        filters:
+          type: array
+          description: filters has up to 4 KiB of the filters that are not shared, if a list was asked for them.
+          items: {type: string}
+          x-omitempty: true
         incomplete:
           type: boolean
           description: incomplete is set if a leader did not answer, or could not count the messages in time.

@@ -195,8 +195,8 @@ const amqp10Warning = "warning: messages are moved over AMQP 0-9-1, so those tha
 	"subject, to and group-sequence; let their consumers empty such queues at RabbitMQ"
 
 // mqttWarning is about settings that RabbitMQ's management API does not show.
-const mqttWarning = "warning: RabbitMQ has an MQTT listener, and settings such as mqtt.vhost and mqtt.exchange are not migrated; " +
-	"before MQTT clients switch, read " +
+const mqttWarning = "warning: RabbitMQ has an MQTT listener, and settings such as mqtt.vhost and mqtt.exchange " +
+	"are not migrated; before MQTT clients switch, read " +
 	"https://github.com/trivium-mq/trivium/blob/main/docs/guides/migrate-from-rabbitmq.md#mqtt-clients"
 
 // checkPulledExist returns an error if --pull names a queue that RabbitMQ lacks, or has in several of the

@@ -272,6 +272,28 @@ func TestQueueOfAShovelIsClosedToOthers(t *testing.T) {
 	}
 }
 
+func TestQueueOfAShovelIsDeletedOnlyWithIt(t *testing.T) {
+	t.Parallel()
+	a, c, root := guest(t, shared), dial(t, shared), harness.Name("dev")
+	a.Must(t, "PUT", "topics/%2F/"+root, object{"partitions": 1})
+
+	for _, source := range []object{fromFilter(root + "/#"), fromKey(root + ".#"), {"src-uri": "kafka://", "src-topic": root}} {
+		name := a.shovel(with(source, object{"dest-queue": c.queue(nil)}))
+		a.Must(t, "POST", statusPath(name)+"/stop", nil)
+
+		queue := "shovel." + name
+		if source["src-topic"] == root {
+			queue = "$share%2F" + queue + "%2F" + root
+		} else {
+			a.refused("", "DELETE", "topics/%2F/"+queue, nil)
+		}
+		a.refused("belongs to a shovel", "DELETE", "queues/%2F/"+queue, nil)
+
+		a.Must(t, "DELETE", statusPath(name), nil)
+		a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/"+queue, nil)
+	}
+}
+
 func TestOnlyPoliciesOfAdministratorsActOnTheQueueOfAShovel(t *testing.T) {
 	t.Parallel()
 	a, c, root := guest(t, shared), dial(t, shared), harness.Name("dev")

@@ -87,6 +87,19 @@ func TestEditNamesTheBacklogThatItLeavesAtAnotherBroker(t *testing.T) {
 	c.expect(to, "1")
 }
 
+func TestEditOfTheClientIDWarnsOfTheBacklog(t *testing.T) {
+	t.Parallel()
+	name, to := harness.Name("shovel"), dial(t, shared).queue(nil)
+	set := func(id, want string) {
+		uri := "src-uri=mqtt://" + shared.MQTT + "?client_id=" + name + id
+		trivium(t, shared, 0, want, "shovel", "set", name, uri, "src-topic="+name, "dest-queue="+to)
+	}
+	set("a", "")
+	defer guest(t, shared).Must(t, "DELETE", statusPath(name), nil)
+
+	set("b", "stay at mqtt://"+shared.MQTT+"?client_id="+name+"a")
+}
+
 func TestStoppedShovelKeepsItsAutoDeleteSource(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)

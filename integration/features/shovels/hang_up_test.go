@@ -70,6 +70,31 @@ func TestMessageOnWhichMosquittoHangsUpHoldsUpNoOtherTopic(t *testing.T) {
 	a.await(name, "a dead letter and the reading", func(s status) bool { return s.DeadLettered == 1 && s.Forwarded == 1 })
 }
 
+func TestMessagesBehindARefusedOneBecomeNoDeadLetters(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	harness.NeedProgram(t, "mosquitto")
+	a, root, peer := guest(t, shared), harness.Name("dev"), harness.StartMosquitto(t, "max_packet_size 100000")
+	name := a.stopped(with(fromFilter(root+"/#"), object{"dest-uri": "mqtt://" + peer.MQTT + "?version=3.1.1"}))
+	for i, body := range numbers(0, 100) {
+		if i == 5 || i == 10 {
+			a.publishMQTT(root+"/camera", strings.Repeat("x", 200000))
+		}
+		a.publishMQTT(root+"/camera", body)
+		a.publishMQTT(root+"/other", body)
+	}
+
+	a.Must(t, "POST", statusPath(name)+"/start", nil)
+	a.await(name, "two dead letters", func(s status) bool {
+		a.publishMQTT(root+"/live", "x") // shows the shovel that the link works
+		return s.DeadLettered >= 2
+	})
+
+	if s := a.await(name, "the end of the backlog", status.idle); s.DeadLettered != 2 || s.Forwarded < 200 {
+		t.Errorf("got %d dead letters and %d forwarded messages, want 2 and at least 200", s.DeadLettered, s.Forwarded)
+	}
+}
+
 // hangUpOn relays connections to a server, and closes each on which the client sends a text. It returns its address.
 func hangUpOn(t *testing.T, text, server string) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
