@@ -34,6 +34,7 @@ func (a *app) acceptLossCommand() *cobra.Command {
 			if err := c.doWithProgress(api.AcceptLosses.Call(none), &rows, newProgress("rewriting", mebibytes)); err != nil {
 				return err
 			}
+			a.say("Gave up the unreadable messages (ranges: %d).", len(rows))
 			return a.print(rows, lossColumns)
 		})
 	cmd.Long = "Lists the messages of which no replica and no bucket has a readable copy, and fails if there are any.\n" +

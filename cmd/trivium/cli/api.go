@@ -38,6 +38,7 @@ type client struct {
 	http           *http.Client
 	preview        *accessPreview // nil unless the command may take rights away
 	warning        string         // the last one printed; a change repeats that of its dry run
+	created        bool           // the node has answered a request with 201
 	hasFlags       bool           // the address and the login come from the common flags, so errors may name those flags
 }
 
@@ -186,6 +187,7 @@ func (c *client) send(call api.Call) (*http.Response, error) {
 		return nil, c.newAPIError(resp, payload)
 	}
 
+	c.created = c.created || resp.StatusCode == http.StatusCreated
 	if warning, _ := url.PathUnescape(resp.Header.Get(api.WarningHeader)); warning != "" && warning != c.warning {
 		c.warning = warning
 		printWarning(warning)

@@ -148,21 +148,21 @@ func (a *app) backupStatus(c *client, _ []string) error {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 
-	var list fieldList
+	var list table
 	switch {
 	case !s.Bucket:
-		list.add("schedule", textCell("none; this node has no object store"))
+		list.add("schedule", "none; this node has no object store")
 	case s.Interval == 0:
-		list.add("schedule", textCell(fmt.Sprintf("none, keeping %d", s.Keep)))
+		list.add("schedule", fmt.Sprintf("none, keeping %d", s.Keep))
 	default:
 		interval := formatDuration(time.Duration(s.Interval * float64(time.Second)))
-		list.add("schedule", textCell(fmt.Sprintf("every %s, keeping %d", interval, s.Keep)))
-		list.add("next", textCell(s.Next.Format(time.RFC3339)))
+		list.add("schedule", fmt.Sprintf("every %s, keeping %d", interval, s.Keep))
+		list.add("next", s.Next.Format(time.RFC3339))
 	}
 
 	addRun := func(title string, r *api.BackupRun) {
 		if r == nil {
-			list.add(title, textCell("none"))
+			list.add(title, "none")
 			return
 		}
 
@@ -170,7 +170,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 		if detail := strings.TrimSpace(r.ID + " " + r.Error); detail != "" {
 			text += ": " + detail
 		}
-		list.add(title, textCell(text))
+		list.add(title, text)
 	}
 
 	addRun("running", s.Running)

@@ -53,7 +53,8 @@ type app struct {
 	login
 	url, format string
 	in          io.Reader
-	out         io.Writer
+	out, errOut io.Writer
+	list        listOptions
 
 	// Set by resolveFlags.
 	local localNode
@@ -62,7 +63,7 @@ type app struct {
 
 // Commands returns the commands, reading secrets from in and writing to out.
 func Commands(in io.Reader, out io.Writer) []*cobra.Command {
-	a := &app{in: in, out: out}
+	a := &app{in: in, out: out, errOut: os.Stderr}
 	list := []*cobra.Command{
 		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.routeCommand(), a.groupCommand(),
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(),
@@ -76,6 +77,11 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 	}
 	for _, cmd := range list {
 		a.flags(cmd)
+		for _, sub := range cmd.Commands() {
+			if changes[cmd.Name()+" "+sub.Name()].count != nil {
+				sub.Flags().Bool("yes", false, "do not ask before discarding messages")
+			}
+		}
 	}
 	return list
 }
@@ -91,7 +97,7 @@ func (a *app) flags(cmd *cobra.Command) {
 	a.register(f)
 	f.StringVar(&a.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
 	f.StringVarP(&a.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+"; list commands default to all tenants)")
-	f.StringVarP(&a.format, "output", "o", "table", "output `format`: table, json or yaml")
+	f.StringVarP(&a.format, "output", "o", "table", "output `format`: table, json or yaml; for lists also wide or name")
 }
 
 // noun returns a command that only groups subcommands.
@@ -133,6 +139,11 @@ func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, 
 			if err != nil {
 				return err
 			}
+
+			a.errOut = cmd.ErrOrStderr()
+			if _, isChange := changes[commandPath(cmd)]; isChange && !isOn(cmd, "dry-run") {
+				return a.runChange(cmd, c, args, run)
+			}
 			return run(c, args)
 		},
 	}
@@ -157,17 +168,6 @@ func checkNames(cmd *cobra.Command, args []string) error {
 		return usage("%s: --tenant is empty", cmd.CommandPath())
 	}
 	return nil
-}
-
-// listCommand returns a command that prints a list.
-func (a *app) listCommand(short string, list listCall, columns ...column) *cobra.Command {
-	return a.verb("list", short, 0, 0, func(c *client, _ []string) error {
-		var rows rawList
-		if err := c.do(list(a), &rows); err != nil {
-			return err
-		}
-		return a.print(rows, columns)
-	})
 }
 
 // resolveFlags fills unset flags from a profile and the environment, and validates them.
@@ -202,6 +202,10 @@ func (a *app) resolveFlags() error {
 	if err := a.complete(p, a.local, a.host); err != nil {
 		return err
 	}
+	if a.list.onlyNames { // the command that gets these names looks them up in the selected tenant
+		a.tenant = a.selectedTenant().VHost
+	}
+
 	a.user = cmp.Or(a.user, defaultUser)
 	if a.user == defaultUser && a.password == "" {
 		a.password = defaultUser // the default password of guest

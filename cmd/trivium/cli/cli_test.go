@@ -59,6 +59,7 @@ func execute(input string, args ...string) (string, error) {
 	root := &cobra.Command{Use: "trivium", SilenceErrors: true, SilenceUsage: true}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError{err} })
 	root.AddCommand(Commands(strings.NewReader(input), &out)...)
+	root.AddCommand(profileCommand())
 	root.SetArgs(args)
 	root.SetOut(&out)
 	root.SetErr(&out)
@@ -68,9 +69,9 @@ func execute(input string, args ...string) (string, error) {
 
 func TestFormats(t *testing.T) {
 	for format, want := range map[string]string{
-		"table": `TENANT  NAME      TYPE     STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  RECEIVES-MQTT  DISK  POLICY
-/       orders    quorum                  5            2                 1
-a/b     odd?[31m  classic                 12345678901  0                 0                                       p
+		"table": `TENANT  NAME      TYPE     STATE  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  DISK
+/       orders    quorum   -      5            2        -        1          -       -
+a/b     odd?[31m  classic  -      12345678901  0        -        0          -       -
 `,
 		"json": `[
   {
@@ -137,7 +138,7 @@ func TestRoleIsDescribedInTables(t *testing.T) {
 		"configure":"^$","write":"^amq","read":".*","topics":[{"exchange":"amq.topic","write":"^up","read":"^down"}],
 		"mqtt":[{"effect":"allow","access":"write","filter":"dev/#"}]}]}`
 	_, out, err := run(t, 200, answer, "", "role", "describe", "device")
-	want := "NAME TAGS DESCRIPTION device management Pumps " +
+	want := "Role Name device Tags management Description Pumps Rules " +
 		"TENANT EFFECT ACCESS RESOURCE MATCH / allow write any pattern ^amq / allow read any pattern .* " +
 		"/ narrow write routing_key pattern ^up on amq.topic / narrow read routing_key pattern ^down on amq.topic / allow write mqtt dev/#"
 
@@ -207,8 +208,8 @@ func TestRequests(t *testing.T) {
 			answer = "{}" // a report
 		}
 		got, _, err := run(t, 200, answer, `{"queues":[]}`, strings.Fields(line)...)
-		if strings.HasPrefix(line, "queue delete ") && len(got) > 0 {
-			got = got[1:] // without the preview
+		if want.method == "DELETE" { // without the requests that count messages
+			got = slices.DeleteFunc(got, func(a asked) bool { return a.method == "GET" })
 		}
 		if err != nil || len(got) != 1 {
 			t.Errorf("%s: got requests %v, error %v; want one request and no error", line, got, err)
@@ -287,6 +288,7 @@ func TestErrors(t *testing.T) {
 		"queue", "queue nothing", "queue declare", "queue declare a b",
 		"queue list --bogus", "queue list -o xml", "queue declare q --argument x",
 		"queue list --url ftp://x", "queue list --url http://u:p@x", "topic create t --retention soon", "policy set p x notjson",
+		"queue list --sort-by nothing", "queue list -o json --no-headers", "binding list -o name", "queue describe q -o wide",
 		"definitions import /no/such/file", "queue list --ca-file /no/such/file",
 	} {
 		got, _, err := run(t, 200, "[]", "", strings.Fields(line)...)

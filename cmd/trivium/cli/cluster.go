@@ -263,8 +263,8 @@ func (a *app) clusterMove() *cobra.Command {
 func (a *app) report(start time.Time, result map[string]any, text string, args ...any) error {
 	seconds := time.Since(start).Seconds()
 	if a.format == "table" {
-		_, err := fmt.Fprintf(a.out, text+", %.2f s\n", append(args, seconds)...)
-		return err
+		a.say(text+", %.2f s", append(args, seconds)...)
+		return nil
 	}
 	result["seconds"] = seconds
 	raw, err := json.Marshal(result)

@@ -30,11 +30,11 @@ func TestClusterStatus(t *testing.T) {
 
 NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
 1     leader    0,1    false     false     false      h1:7420  1.0
-2     follower         true      true      false      h2:7420  1.0
+2     follower  -      true      true      false      h2:7420  1.0
 
 DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LAGGING  LEARNERS  REPLICAS
-0           1       3     17      1,2
-1           1       4     99      1                2         1,2
+0           1       3     17      1,2     -        -         -
+1           1       4     99      1       -        2         1,2
 `
 
 	if out != want {

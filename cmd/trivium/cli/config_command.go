@@ -89,6 +89,7 @@ func configShowCommand() *cobra.Command {
 	}
 
 	addSettingFlags(cmd, &flags)
+	cmd.Annotations = map[string]string{formatsAnnotation: "yaml json"}
 	cmd.Flags().StringVarP(&output, "output", "o", output, "output `format`: yaml or json")
 	return cmd
 }

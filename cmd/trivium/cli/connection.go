@@ -1,6 +1,10 @@
 package cli
 
 import (
+	"encoding/json"
+	"slices"
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -16,25 +20,41 @@ func (a *app) connectionCommand() *cobra.Command {
 	})
 	closeCmd.Flags().StringVar(&reason, "reason", "", "reason sent to the client")
 	return noun("connection", "List and close client connections, and show their recent events",
-		a.listCommand("List connections", listConnections,
-			column{"name", "name"}, column{"protocol", "protocol"}, column{"user", "user"}, column{"tenant", "vhost"},
-			column{"client", "client_id"}, column{"channels", "channels"},
-			column{"consumers", "consumer_count"}, column{"state", "state"},
-			column{"in/s", "recv_oct_details.rate"}, column{"out/s", "send_oct_details.rate"},
-		), closeCmd, a.clientEvents())
+		a.asList(connectionColumns, a.verb("list", "List connections", 0, 0, a.listConnections)), closeCmd, a.clientEvents())
 }
 
-func listConnections(a *app) api.Call {
-	if a.tenant == "" {
-		return api.ListConnections.Call(api.ListConnectionsRequest{})
+var connectionColumns = []column{
+	{"tenant", "vhost"}, {"name", "name"}, {"protocol", "protocol"}, {"user", "user"}, {"client", "client_id"},
+	{"state", "state"}, {"in/s", "recv_oct_details.rate"}, {"out/s", "send_oct_details.rate"},
+	wideOnly, {"channels", "channels"}, {"consumers", "consumer_count"},
+}
+
+func (a *app) listConnections(c *client, _ []string) error {
+	call := api.ListConnections.Call(api.ListConnectionsRequest{})
+	if a.tenant != "" {
+		call = api.ListVHostConnections.Call(api.ListVHostConnectionsRequest{TenantPath: a.listedTenant()})
 	}
-	return api.ListVHostConnections.Call(api.ListVHostConnectionsRequest{TenantPath: a.listedTenant()})
+	var rows rawList
+	if err := c.do(call, &rows); err != nil {
+		return err
+	}
+
+	// A node begins to measure a connection when it is listed, and has its rates one second later.
+	hasRate := func(row json.RawMessage) bool { return rawField(row, "recv_oct_details.rate") != int64(0) }
+	showsRates := a.format == "table" && !a.list.onlyNames
+	if showsRates && len(rows) > 0 && !slices.ContainsFunc(rows, hasRate) {
+		time.Sleep(time.Second)
+		if err := c.do(call, &rows); err != nil {
+			return err
+		}
+	}
+	return a.printList(rows)
 }
 
 func (a *app) channelCommand() *cobra.Command {
 	return noun("channel", "List AMQP channels",
 		a.listCommand("List channels", wholeOrByTenant(api.ListChannels, api.ListVHostChannels),
-			column{"name", "name"}, column{"user", "user"}, column{"tenant", "vhost"}, column{"consumers", "consumer_count"},
+			column{"tenant", "vhost"}, column{"name", "name"}, column{"user", "user"}, column{"consumers", "consumer_count"},
 			column{"unacked", "messages_unacknowledged"}, column{"prefetch", "prefetch_count"}, column{"confirm", "confirm"},
 		))
 }
@@ -42,11 +62,8 @@ func (a *app) channelCommand() *cobra.Command {
 func (a *app) consumerCommand() *cobra.Command {
 	return noun("consumer", "List consumers", a.listCommand("List consumers", byTenant(api.ListConsumers),
 		column{"tenant", "queue.vhost"}, column{"queue", "queue.name"}, column{"tag", "consumer_tag"},
-		column{
-			"connection",
-			"channel_details.connection_name",
-		}, column{"user", "channel_details.user"}, column{"acks", "ack_required"},
-		column{"prefetch", "prefetch_count"},
+		column{"user", "channel_details.user"}, column{"acks", "ack_required"}, column{"prefetch", "prefetch_count"},
+		wideOnly, column{"connection", "channel_details.connection_name"},
 	))
 }
 

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
@@ -132,27 +130,17 @@ func (a *app) applyPlan(c *client, req api.DiffRequest, plan *definitions.Compar
 		plan = &applied
 	}
 
-	if a.format == "table" {
-		fmt.Fprintln(a.out, result)
-	}
+	a.say("%s", result)
 	return checkEqual(&definitions.Comparison{Unlisted: plan.Unlisted})
 }
 
 // confirmRisks asks the user to confirm a plan with risky changes, and returns an error unless the answer is yes.
 // Standard input must be a terminal. isInputFree is false if the definitions were read from standard input.
 func (a *app) confirmRisks(isInputFree bool) error {
-	input, isFile := a.in.(*os.File)
-	if !isInputFree || !isFile || !term.IsTerminal(int(input.Fd())) {
+	if !isInputFree || !isTerminal(a.in) {
 		return errors.New("nothing was changed, because the plan has changes with a risk; --yes confirms them")
 	}
-
-	fmt.Fprint(os.Stderr, "The plan has changes with a risk. Apply it? [y/N] ")
-	answer, _ := bufio.NewReader(input).ReadString('\n') // no answer is a refusal
-	answer = strings.ToLower(strings.TrimSpace(answer))
-	if answer != "y" && answer != "yes" {
-		return errors.New("nothing was changed")
-	}
-	return nil
+	return a.confirm("The plan has changes with a risk. Apply it?")
 }
 
 func (a *app) diffRequest(path string, prune []string) (api.DiffRequest, error) {

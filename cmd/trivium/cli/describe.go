@@ -1,12 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -14,148 +15,143 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// describeCommand returns a command that shows one resource.
-func (a *app) describeCommand(use, short string, get func(api.ObjectPath) api.Call) *cobra.Command {
-	return a.verb(use, short, 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(get(a.object(args[0])), &row); err != nil {
-			return err
-		}
-		return a.printDescription(row)
+// section is a titled part of a description. If rows is nil, it has a line for each of the columns that has a value in
+// the object. Otherwise it is a table.
+type section struct {
+	title   string
+	rows    rowSource
+	columns []column
+}
+
+// rowSource returns the rows of a section, given the described object.
+type rowSource func(c *client, object json.RawMessage) (rawList, error)
+
+// rowsIn returns the rows in a field of the object.
+func rowsIn(name string) rowSource {
+	return func(_ *client, object json.RawMessage) (rows rawList, err error) {
+		text, _ := json.Marshal(rawField(object, name)) // it was decoded from JSON
+		err = json.Unmarshal(text, &rows)
+		return rows, err
+	}
+}
+
+// describeCommand returns a command that shows one object of a tenant.
+func (a *app) describeCommand(short string, get func(api.ObjectPath) api.Call, sections []section) *cobra.Command {
+	return a.verb("describe NAME", short, 1, 1, func(c *client, args []string) error {
+		return a.describe(c, get(a.object(args[0])), sections)
 	})
 }
 
-// A description has up to three blocks of fields, in this order.
-const (
-	blockSettings = iota
-	blockFigures
-	blockReplicas
-	blocks
-)
-
-// leadingFields begin the description.
-var leadingFields = []string{"name", "tenant", "kind", "type", "state", "reason"}
-
-// replicaFields say where an object is stored.
-var replicaFields = []string{"leader", "node", "members", "online", "data_group"}
-
-// numericSettings are the numbers that an operator has chosen, as opposed to those that the broker has counted.
-var numericSettings = []string{"partitions", "priority", "qos", "retention_ms", "retention_bytes", "delivery_limit"}
-
-// printDescription prints one resource for a describe command, without the fields that leaveOut selects. As a table,
-// it has a line for each field that has a value: first the settings, then the figures, and then the replicas.
-// Sizes and durations are rounded, and counts have their digits grouped.
-func (a *app) printDescription(row json.RawMessage, leaveOut ...func(field string) bool) error {
-	if a.format != "table" {
-		return a.printOne(row)
-	}
-
-	decoded, err := decode(row)
-	if err != nil {
+// describe prints the object that get returns: as sections for a person, or whole as JSON or YAML.
+func (a *app) describe(c *client, get api.Call, sections []section) error {
+	var object json.RawMessage
+	if err := c.do(get, &object); err != nil {
 		return err
 	}
-	object, ok := decoded.(map[string]any)
-	if !ok {
-		return errors.New("unexpected response: not a JSON object")
-	}
-	for _, isLeftOut := range leaveOut {
-		maps.DeleteFunc(object, func(name string, _ any) bool { return isLeftOut(name) })
+	if a.format != "table" {
+		return a.printOne(object)
 	}
 
-	fields := flatten(object)
-	var byBlock [blocks][]string
-	for _, name := range slices.SortedFunc(maps.Keys(fields), compareFields) {
-		block := blockOf(name, fields[name])
-		byBlock[block] = append(byBlock[block], name)
-	}
+	separator := ""
+	for _, s := range sections {
+		t, err := s.table(c, object)
+		if err != nil {
+			return err
+		}
+		if len(t.lines) == 0 {
+			continue
+		}
 
-	var list fieldList
-	for _, names := range byBlock {
-		if len(names) > 0 && len(list.names) > 0 {
-			list.add("", nil)
+		fmt.Fprintln(a.out, separator+s.title)
+		if err := t.write(a.out); err != nil {
+			return err
 		}
-		for _, name := range names {
-			list.add(name, describeCell(name, fields[name]))
-		}
+		separator = "\n"
 	}
-	return list.write(a.out)
+	return nil
 }
 
-// flatten returns the fields of object that have a value. It moves the counts in RabbitMQ's message_stats to the top
-// level, where an object such as publish_details becomes the field publish_rate.
-func flatten(object map[string]any) map[string]any {
-	stats, _ := object["message_stats"].(map[string]any)
-	delete(object, "message_stats")
+func (s section) table(c *client, raw json.RawMessage) (*table, error) {
+	t := &table{indent: "  "}
+	if s.rows == nil {
+		object, err := decode(raw)
+		for _, fact := range s.columns {
+			if text := factText(object, fact.field); text != "" {
+				t.add(fact.title, text)
+			}
+		}
+		return t, err
+	}
 
-	fields := map[string]any{}
-	for name, value := range stats {
-		if count, ok := strings.CutSuffix(name, "_details"); ok {
-			name, value = count+"_rate", field(value, "rate")
-		}
-		fields[name] = value
+	rows, err := s.rows(c, raw)
+	if err != nil || len(rows) == 0 {
+		t.add("none")
+		return t, err
 	}
-	for name, value := range object {
-		if cell(value) != "" {
-			fields[strings.ReplaceAll(name, "vhost", "tenant")] = value
-		}
-	}
-	return fields
+	t.addTitles(s.columns)
+	return t, t.addObjects(rows, s.columns)
 }
 
-// compareFields puts the leading fields first, and the others in alphabetical order.
-func compareFields(a, b string) int {
-	rank := func(name string) int {
-		if i := slices.Index(leadingFields, name); i >= 0 {
-			return i
+// factText returns a field of an object for a person, or "" if it is not worth a line.
+func factText(object any, path string) string {
+	switch v := field(object, path).(type) {
+	case bool:
+		if v {
+			return "yes"
+		} else if path == "durable" || path == "connected" {
+			return "no"
 		}
-		return len(leadingFields)
+		return ""
+	case map[string]any:
+		var pairs []string
+		for _, name := range slices.Sorted(maps.Keys(v)) {
+			if name != "x-queue-type" { // the type has its own line
+				pairs = append(pairs, name+"="+cell(v[name]))
+			}
+		}
+		return strings.Join(pairs, ", ")
+	case int64:
+		return figureText(object, path, v) + sourceText(object, path)
+	default:
+		if v == "" && strings.HasSuffix(path, "exchange") {
+			return "(default)"
+		}
+		return fieldCell(path, v)
 	}
-
-	if rank(a) != rank(b) {
-		return rank(a) - rank(b)
-	}
-	return strings.Compare(a, b)
 }
 
-func blockOf(name string, value any) int {
-	_, isInteger := value.(int64)
-	_, isFraction := value.(float64)
+// figureText returns the number n, which is the field path of object, with its unit or its rate.
+func figureText(object any, path string, n int64) string {
 	switch {
-	case slices.Contains(replicaFields, name):
-		return blockReplicas
-	case (isInteger || isFraction) && !slices.Contains(numericSettings, name):
-		return blockFigures
+	case strings.HasPrefix(path, "message_stats.") || path == "published":
+		rate, _ := figure(cmp.Or(field(object, path+"_details.rate"), field(object, "publish_rate")))
+		text := humanize.CommafWithDigits(rate, 2) + "/s"
+		if mayBeUnmeasured := rate == 0 && n > 0 && field(object, "idle_since") == nil; mayBeUnmeasured {
+			text = emptyCell
+		}
+		return fmt.Sprintf("%s (%s in total)", text, humanize.Comma(n))
+	case n == 0 && (strings.HasSuffix(path, "age_ms") || path == "bucket_bytes"):
+		return ""
+	case n >= 0 && strings.HasSuffix(path, "bytes"):
+		return humanize.IBytes(uint64(n))
+	case strings.HasSuffix(path, "_at"):
+		return time.UnixMilli(n).Format(time.RFC3339)
+	case path == "delayed_retry.min" || path == "delayed_retry.max":
+		return durationCell(float64(n), time.Millisecond)
+	case strings.HasSuffix(path, "_id") || listCell(path, n) != cell(n):
+		return listCell(path, n)
 	}
-	return blockSettings
+	return humanize.Comma(n)
 }
 
-// describeCell formats a field for a describe command. It starts from listCell, groups the digits of a count, and
-// appends "/s" to a rate.
-func describeCell(name string, value any) tableCell {
-	if flag, ok := value.(bool); ok {
-		return tableCell{fmt.Sprint(flag)}
+// sourceText says where the value of a setting comes from, if the API tells.
+func sourceText(object any, path string) string {
+	source := cell(field(object, path+"_source"))
+	if policy := cell(field(object, path+"_policy")); policy != "" {
+		source += " '" + policy + "'"
 	}
-
-	shown := listCell(name, value)
-	n, isInteger := value.(int64)
-	switch {
-	case strings.HasSuffix(name, "_rate"):
-		return tableCell{groupDigits(value) + "/s"}
-	case isInteger && shown.String() == fmt.Sprint(n) && !strings.HasSuffix(name, "timestamp"):
-		return tableCell{groupDigits(n)}
+	if source == "" {
+		return ""
 	}
-	return shown
-}
-
-// groupDigits formats an int64 or a float64 with thousands separators, such as 1,234,567. A float64 below 100 keeps one
-// decimal place.
-func groupDigits(number any) string {
-	f, isFraction := number.(float64)
-	switch n, _ := number.(int64); {
-	case !isFraction:
-		return humanize.Comma(n)
-	case f < 100:
-		return humanize.CommafWithDigits(f, 1)
-	}
-	return humanize.Comma(int64(f + 0.5))
+	return " (" + source + ")"
 }

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -159,51 +157,15 @@ func (a *app) clientEvents() *cobra.Command {
 				}
 			}
 
-			return a.print(rows, []column{
-				{"time", "time"}, {"event", "event"}, {"count", "count"},
-				{"protocol", "protocol"}, {"client", "client_id"}, {"user", "user"},
-				{"address", "peer_host"}, {"reason", "reason"},
-			})
+			return a.printList(rows)
 		})
 
 	f := cmd.Flags()
 	f.StringVar(&owner, "of-user", "", "list only the events of this `user`")
 	f.StringVar(&address, "address", "", "list only the events of this `IP` address")
 	f.IntVar(&limit, "limit", 100, "list at most this many events")
-	return cmd
-}
-
-func (a *app) describeQueue() *cobra.Command {
-	return a.verb("describe NAME", "Show a queue with its backlog and consumers", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetQueue.Call(a.object(args[0])), &row); err != nil {
-			return err
-		}
-		if a.format != "table" {
-			return a.printOne(row)
-		}
-
-		var queue struct {
-			Consumers rawList `json:"consumer_details"`
-		}
-		if err := json.Unmarshal(row, &queue); err != nil {
-			return err
-		}
-		if err := a.printDescription(row, existsForRabbitMQTools); err != nil {
-			return err
-		}
-
-		fmt.Fprintln(a.out)
-		return a.print(queue.Consumers, []column{
-			{"consumer", "consumer_tag"}, {"protocol", "protocol"},
-			{"client", "channel_details.client_name"}, {"connection", "channel_details.connection_name"},
-			{"user", "channel_details.user"}, {"prefetch", "prefetch_count"}, {"activity", "activity_status"},
-		})
-	})
-}
-
-// existsForRabbitMQTools reports whether a field of a queue or exchange only repeats others, or is always empty.
-func existsForRabbitMQTools(field string) bool {
-	return strings.HasSuffix(field, "_details") || strings.HasPrefix(field, "message_bytes_") ||
-		slices.Contains([]string{"memory", "deliveries", "incoming", "outgoing"}, field)
+	return a.asList([]column{
+		{"time", "time"}, {"event", "event"}, {"count", "count"}, {"client", "client_id"}, {"user", "user"},
+		{"address", "peer_host"}, {"reason", "reason"}, wideOnly, {"protocol", "protocol"},
+	}, cmd)
 }

@@ -31,11 +31,16 @@ func (a *app) logExchange() *cobra.Command {
 				return usage("--off cannot be combined with --topic, --partitions, --retention or --run-as")
 			}
 			if off {
-				return c.change(api.DeleteExchangeLog.Call(exchange))
+				if err := c.change(api.DeleteExchangeLog.Call(exchange)); err != nil {
+					return err
+				}
+				a.say("Stopped the log of exchange '%s' in tenant '%s'.", exchange.Name, exchange.VHost)
+				return nil
 			}
 			if err := c.change(api.PutExchangeLog.Call(api.PutExchangeLogRequest{ObjectPath: exchange, Body: body})); err != nil {
 				return err
 			}
+			a.say("Set the log of exchange '%s' in tenant '%s'.", exchange.Name, exchange.VHost)
 
 			var row json.RawMessage
 			if err := c.do(api.GetExchangeLog.Call(exchange), &row); err != nil {

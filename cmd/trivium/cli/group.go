@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"time"
@@ -19,7 +18,8 @@ var groupColumns = []column{
 func (a *app) groupCommand() *cobra.Command {
 	return noun("group", "Inspect, rewind and delete share groups and Kafka consumer groups",
 		a.listCommand("List groups", byTenant(api.ListGroups), groupColumns...),
-		a.describeGroup(), a.rewindGroup(), a.deleteGroup())
+		a.describeCommand("Show a group's position in each partition", api.GetGroup.Call, groupSections),
+		a.rewindGroup(), a.deleteGroup())
 }
 
 func (a *app) rewindGroup() *cobra.Command {
@@ -39,7 +39,7 @@ func (a *app) rewindGroup() *cobra.Command {
 			defer resp.Body.Close()
 
 			restored, _ := strconv.ParseInt(resp.Header.Get(api.RewoundHeader), 10, 64)
-			fmt.Fprintf(a.out, "The rewind brings back %s.\n", recordCount(restored))
+			fmt.Fprintf(a.errOut, "The rewind brings back %s.\n", recordCount(restored))
 			if resp.Header.Get(api.GroupKindHeader) == "kafka" {
 				fmt.Fprintln(a.out, "Give the consumers auto.offset.reset=earliest, "+
 					"or they skip to the end if retention passes this position before they read it.")
@@ -61,32 +61,6 @@ func recordCount(n int64) string {
 func isOffset(text string) bool {
 	_, err := strconv.ParseInt(text, 10, 64)
 	return err == nil
-}
-
-func (a *app) describeGroup() *cobra.Command {
-	return a.verb("describe NAME", "Show a group's position in each partition", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetGroup.Call(a.object(args[0])), &row); err != nil {
-			return err
-		}
-		if a.format != "table" {
-			return a.printOne(row)
-		}
-
-		var group struct{ Partitions rawList }
-		if err := json.Unmarshal(row, &group); err != nil {
-			return fmt.Errorf("unexpected response from the node: %w", err)
-		}
-		if err := a.print(rawList{row}, groupColumns); err != nil {
-			return err
-		}
-
-		fmt.Fprintln(a.out)
-		return a.print(group.Partitions, []column{
-			{"topic", "topic"}, {"partition", "partition"}, {"start", "start_offset"},
-			{"committed", "committed_offset"}, {"end", "end_offset"}, {"lag", "lag"},
-		})
-	})
 }
 
 func (a *app) deleteGroup() *cobra.Command {

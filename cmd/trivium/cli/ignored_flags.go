@@ -66,7 +66,7 @@ var ignored = []ignoredFlags{
 // refuseIgnoredFlags returns a usage error if the command line has a common flag that the command would ignore.
 // A value from a profile is only a default, and is no error.
 func refuseIgnoredFlags(cmd *cobra.Command, _ []string) error {
-	path := strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+	path := commandPath(cmd)
 	covers := func(command string) bool { return path == command || strings.HasPrefix(path, command+" ") }
 
 	for _, entry := range ignored {

@@ -39,21 +39,11 @@ func (a *app) print(rows rawList, columns []column) error {
 	}
 
 	var t table
-	for _, c := range columns {
-		t.titles = append(t.titles, c.title)
+	if !a.list.noHeaders {
+		t.addTitles(columns)
 	}
-
-	for _, row := range rows {
-		v, err := decode(row)
-		if err != nil {
-			return err
-		}
-
-		cells := make([]tableCell, len(columns))
-		for i, c := range columns {
-			cells[i] = listCell(c.field, field(v, c.field))
-		}
-		t.add(cells...)
+	if err := t.addObjects(rows, columns); err != nil {
+		return err
 	}
 	return t.write(a.out)
 }
@@ -81,12 +71,12 @@ func (a *app) printOne(row json.RawMessage) error {
 		return fmt.Errorf("unexpected response: not a JSON object")
 	}
 
-	values := make(map[string]tableCell, len(m))
+	values := make(map[string]string, len(m))
 	for name, value := range m {
 		values[strings.ReplaceAll(name, "vhost", "tenant")] = fieldCell(name, value)
 	}
 
-	var list fieldList
+	var list table
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		list.add(name, values[name])
 	}

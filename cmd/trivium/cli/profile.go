@@ -134,7 +134,7 @@ func chooseProfile(name string, hasAddress bool) (*profile, error) {
 }
 
 func profileCommand() *cobra.Command {
-	use := editProfiles("use NAME", `Make a profile the current one; "" selects none`,
+	use := editProfiles("use NAME", `Make a profile the current one; "" selects none`, "Selected",
 		func(f *profileFile, name string) (err error) {
 			if name != "" {
 				_, err = f.find(name)
@@ -142,7 +142,7 @@ func profileCommand() *cobra.Command {
 			f.Current = name
 			return err
 		})
-	remove := editProfiles("delete NAME", "Delete a profile", func(f *profileFile, name string) error {
+	remove := editProfiles("delete NAME", "Delete a profile", "Deleted", func(f *profileFile, name string) error {
 		_, err := f.find(name)
 		delete(f.Profiles, name)
 		if f.Current == name {
@@ -153,13 +153,13 @@ func profileCommand() *cobra.Command {
 	return noun("profile", "Store the addresses and logins of clusters", listProfiles(), setProfile(), use, remove)
 }
 
-// editProfiles returns a command that changes the profiles, given one name.
-func editProfiles(use, short string, edit func(f *profileFile, name string) error) *cobra.Command {
+// editProfiles returns a command that changes the profiles, given one name. done is the verb that reports it.
+func editProfiles(use, short, done string, edit func(f *profileFile, name string) error) *cobra.Command {
 	return &cobra.Command{
 		Use:   use,
 		Short: short,
 		Args:  needName(1),
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			f, err := loadProfiles()
 			if err != nil {
 				return err
@@ -167,7 +167,11 @@ func editProfiles(use, short string, edit func(f *profileFile, name string) erro
 			if err := edit(f, args[0]); err != nil {
 				return err
 			}
-			return f.save()
+			if err := f.save(); err != nil {
+				return err
+			}
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s profile '%s'.\n", done, cell(args[0]))
+			return nil
 		},
 	}
 }
@@ -175,7 +179,7 @@ func editProfiles(use, short string, edit func(f *profileFile, name string) erro
 func setProfile() *cobra.Command {
 	var p profile // what the flags give
 	var cmd *cobra.Command
-	cmd = editProfiles("set NAME", "Create a profile, or change the given settings of one",
+	cmd = editProfiles("set NAME", "Create a profile, or change the given settings of one", "Set",
 		func(f *profileFile, name string) error {
 			if name == "" {
 				return usage("the name is empty")
@@ -259,7 +263,8 @@ func (p *profile) update(given *profile, changed func(flag string) bool) (err er
 }
 
 func listProfiles() *cobra.Command {
-	return &cobra.Command{
+	var a app
+	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the profiles",
 		Args:  noArgs,
@@ -282,10 +287,12 @@ func listProfiles() *cobra.Command {
 				})
 				rows = append(rows, row)
 			}
-			table := app{out: cmd.OutOrStdout()}
-			return table.print(rows, []column{
-				{"name", "name"}, {"current", "current"}, {"url", "url"}, {"user", "user"}, {"tenant", "tenant"},
-			})
+			a.out = cmd.OutOrStdout()
+			return a.printList(rows)
 		},
 	}
+	cmd.Flags().StringVarP(&a.format, "output", "o", "table", "output `format`: table, wide, json, yaml or name")
+	return a.asList([]column{
+		{"name", "name"}, {"current", "current"}, {"url", "url"}, {"user", "user"}, {"tenant", "tenant"},
+	}, cmd)
 }

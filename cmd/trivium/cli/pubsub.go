@@ -411,6 +411,7 @@ func subCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.IntVarP(&from.Limit, "count", "n", 0, "exit after this many messages, and fail if fewer arrive; 0 = no limit")
 	durationVar(f, &idle, "timeout", 0, "exit when no message has arrived for this long; 0 = never")
+	cmd.Annotations = map[string]string{formatsAnnotation: "text json"}
 	f.StringVarP(&format, "output", "o", "text", "output `format`: text (the payload) or json (with metadata)")
 	f.BoolVarP(&verbose, "verbose", "v", false, "print the topic or routing key before each payload, and report the subscription")
 	f.StringVarP(&from.Exchange, "exchange", "e", "", "AMQP: bind a temporary queue to this exchange")

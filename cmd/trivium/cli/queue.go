@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -16,11 +15,12 @@ import (
 func (a *app) queueCommand() *cobra.Command {
 	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", byTenant(api.ListQueues),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"},
-		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"},
+		column{"state", "state"}, column{"ready", "messages_ready"},
 		column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
-		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"receives-mqtt", "receives_mqtt"},
-		column{"disk", "disk_bytes"}, column{"policy", "policy"},
-	), a.describeQueue(), a.createQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(),
+		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"disk", "disk_bytes"},
+		wideOnly, column{"leader", "leader"}, column{"receives-mqtt", "receives_mqtt"}, column{"policy", "policy"},
+	), a.describeCommand("Show a queue with its backlog and consumers", api.GetQueue.Call, queueSections),
+		a.createQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(),
 		a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
 }
 
@@ -133,10 +133,11 @@ func (a *app) exchangeCommand() *cobra.Command {
 	})
 
 	remove.Flags().BoolVar(&unused, "if-unused", false, "delete only if the exchange has no bindings")
-	return noun("exchange", "Manage exchanges", a.describeExchange(), a.listCommand("List exchanges", byTenant(api.ListExchanges),
+	describe := a.describeCommand("Show an exchange with its rates and bindings", api.GetExchange.Call, exchangeSections)
+	return noun("exchange", "Manage exchanges", describe, a.listCommand("List exchanges", byTenant(api.ListExchanges),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
-		column{"auto-delete", "auto_delete"}, column{"internal", "internal"},
-		column{"log", "log.topic"}, column{"arguments", "arguments"},
+		column{"log", "log.topic"},
+		wideOnly, column{"auto-delete", "auto_delete"}, column{"internal", "internal"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove, a.logExchange())
 }
 
@@ -195,7 +196,7 @@ func (a *app) bindingCommand() *cobra.Command {
 	})
 
 	remove.Flags().StringVar(&propertiesKey, "properties-key", "",
-		"select one of several bindings with the same routing key; see binding list")
+		"select one of several bindings with the same routing key; see binding list -o wide")
 	for _, cmd := range []*cobra.Command{create, remove} {
 		cmd.Flags().StringVar(&key, "key", "", "routing `key`")
 		cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "the destination is an exchange instead of a queue")
@@ -204,7 +205,7 @@ func (a *app) bindingCommand() *cobra.Command {
 	return noun("binding", "Manage bindings", a.listCommand("List bindings", byTenant(api.ListBindings),
 		column{"tenant", "vhost"}, column{"source", "source"},
 		column{"destination", "destination"}, column{"to", "destination_type"},
-		column{"key", "routing_key"}, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
+		column{"key", "routing_key"}, wideOnly, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove)
 }
 
@@ -230,28 +231,4 @@ func (c *client) findBinding(list api.Call, key string) (string, error) {
 	}
 	return "", fmt.Errorf("%d bindings have routing key %q; select one with --properties-key: %s",
 		len(keys), key, strings.Join(keys, " "))
-}
-
-func (a *app) describeExchange() *cobra.Command {
-	return a.verb("describe NAME", "Show an exchange with its rates and bindings", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetExchange.Call(a.object(args[0])), &row); err != nil {
-			return err
-		}
-		if err := a.printDescription(row, existsForRabbitMQTools); err != nil || a.format != "table" {
-			return err
-		}
-
-		var bindings rawList
-		if err := c.do(api.ListSourceBindings.Call(a.object(args[0])), &bindings); err != nil || len(bindings) == 0 {
-			return err
-		}
-		fmt.Fprintln(a.out)
-		return a.print(bindings, []column{
-			{"key", "routing_key"},
-			{"destination", "destination"},
-			{"type", "destination_type"},
-			{"arguments", "arguments"},
-		})
-	})
 }

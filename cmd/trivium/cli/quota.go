@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
@@ -36,7 +37,7 @@ const maxQuotaArguments = 20
 func (a *app) quotaCommand() *cobra.Command {
 	var user string
 	var eachUser bool
-	put := func(c *client, limits map[string]*int64) error {
+	put := func(c *client, done string, limits map[string]*int64) error {
 		scope := definitions.QuotaScope{VHost: a.tenant, User: user, EachUser: definitions.Bool(eachUser)}
 		switch {
 		case user != "" && (eachUser || a.tenant != ""):
@@ -45,7 +46,13 @@ func (a *app) quotaCommand() *cobra.Command {
 			// The default tenant applies only here. With --each-user, no tenant means all tenants.
 			scope.VHost = a.selectedTenant().VHost
 		}
-		return c.change(api.PutQuotas.Call(api.PutQuotasRequest{Body: api.QuotaSettings{QuotaScope: scope, Limits: limits}}))
+
+		body := api.QuotaSettings{QuotaScope: scope, Limits: limits}
+		if err := c.change(api.PutQuotas.Call(api.PutQuotasRequest{Body: body})); err != nil {
+			return err
+		}
+		a.say("%s the quota %s.", done, strings.Join(slices.Sorted(maps.Keys(limits)), ", "))
+		return nil
 	}
 
 	set := a.verb("set QUOTA=VALUE...", "Set quotas of a tenant, a user or each user", 1, maxQuotaArguments,
@@ -54,7 +61,7 @@ func (a *app) quotaCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return put(c, limits)
+			return put(c, "Set", limits)
 		})
 
 	set.Long = set.Short + ".\n\n" + quotaHelp +
@@ -69,7 +76,7 @@ func (a *app) quotaCommand() *cobra.Command {
 				// A null value removes the quota.
 				limits[name] = nil
 			}
-			return put(c, limits)
+			return put(c, "Removed", limits)
 		})
 
 	for _, cmd := range []*cobra.Command{set, clearCmd} {
@@ -78,8 +85,9 @@ func (a *app) quotaCommand() *cobra.Command {
 			"change the default for each user: in --tenant, or in all tenants without it")
 	}
 
+	columns := []column{{"tenant", "vhost"}, {"user", "user"}, {"quota", "name"}, {"limit", "limit"}, {"usage", "usage"}}
 	cmd := noun("quota", "Manage the quotas of tenants and users",
-		a.verb("list", "List quotas with their usage", 0, 0, a.listQuotas), set, clearCmd)
+		a.asList(columns, a.verb("list", "List quotas with their usage", 0, 0, a.listQuotas)), set, clearCmd)
 	cmd.Long = quotaHelp
 	return cmd
 }
@@ -114,6 +122,7 @@ func (a *app) listQuotas(c *client, _ []string) error {
 	if err := c.do(api.ListQuotas.Call(a.listedTenant()), &rows); err != nil {
 		return err
 	}
+	rows = sortRows(rows, a.list.sortField) // before the figures become text
 	if a.format == "json" || a.format == "yaml" {
 		return a.print(rows, nil)
 	}
@@ -124,9 +133,7 @@ func (a *app) listQuotas(c *client, _ []string) error {
 			return fmt.Errorf("decode a quota: %w", err)
 		}
 	}
-	return a.print(rows, []column{
-		{"tenant", "vhost"}, {"user", "user"}, {"quota", "name"}, {"limit", "limit"}, {"usage", "usage"},
-	})
+	return a.print(rows, a.list.columns)
 }
 
 // quotaRow converts a quota of the API to the cells of a table.
@@ -141,7 +148,7 @@ func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
 		case n < 0:
 			return "unlimited"
 		case isByteQuota(q.Name):
-			return humanize.IBytes(uint64(n))
+			return sizeCell(n)
 		}
 		return strconv.FormatInt(n, 10)
 	}
@@ -151,7 +158,6 @@ func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
 		"user":  cmp.Or(q.User, "(all)"),
 		"name":  q.Name,
 		"limit": format(q.Limit),
-		"usage": "-",
 	}
 	if q.EachUser {
 		row["user"] = "(each)"

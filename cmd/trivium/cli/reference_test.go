@@ -39,9 +39,14 @@ A point in time is written as 2026-01-31T12:00:00Z, or as an age such as 2h.
 
 A command refuses a flag that it would ignore, such as --tenant for a user or role, which belong to no tenant.
 
-Tables are for reading: lists and descriptions round sizes, rates and durations. A table that is wider than 120 characters leaves out its empty columns, and moves those that
-still do not fit below each row. Names are never cut. Scripts should use ` +
-	"`-o json`" + `, which has the exact values and the field names of the HTTP API.
+A list has one line for each object, with - for an empty cell or a rate that is zero or unknown.
+Lists take --no-headers and --sort-by COLUMN.
+With -o wide they have all columns, and with -o name only the names in the selected tenant.
+Tables round sizes, rates and durations; -o json has the exact values and the field names of the HTTP API.
+
+A change says what it did on standard error.
+At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
+To let Tab complete names, see ` + "`trivium completion --help`" + `.
 `
 
 func TestCommandReferenceIsCurrent(t *testing.T) {
@@ -121,6 +126,7 @@ func ownFlags(cmd *cobra.Command, shared *pflag.FlagSet) (help string, hasSettin
 		switch common := shared.Lookup(f.Name); {
 		case len(f.Annotations[config.SectionAnnotation]) > 0:
 			hasSettings = true
+		case f.Name == "no-headers" || f.Name == "sort-by": // the introduction has them
 		case common == nil || common.Usage != f.Usage:
 			own.AddFlag(f)
 		}

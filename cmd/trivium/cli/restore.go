@@ -130,7 +130,8 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 		return err
 	}
 
-	t := table{titles: []string{"backup", "node", "files", "size"}}
+	var t table
+	t.add("BACKUP", "NODE", "FILES", "SIZE")
 	for _, b := range list {
 		if b.Err != nil {
 			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(b.Err.Error()))
@@ -139,7 +140,7 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 		if err := b.Incomplete(); err != nil {
 			fmt.Fprintf(os.Stderr, "trivium: warning: %s/%s: %s\n", cell(b.Cluster), cell(b.ID), cell(err.Error()))
 		}
-		t.add(nameCell(b.Cluster+"/"+b.ID), nameCell(b.Node), nameCell(b.Files), listCell("bytes", b.Bytes))
+		t.add(cell(b.Cluster+"/"+b.ID), cell(b.Node), cell(b.Files), listCell("bytes", b.Bytes))
 	}
 
 	return t.write(r.out)

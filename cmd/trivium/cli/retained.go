@@ -35,16 +35,12 @@ func (a *app) listRetained() *cobra.Command {
 			if more {
 				fmt.Fprintf(cmd.ErrOrStderr(), "More than %d messages match; raise --limit or narrow the filter.\n", limit)
 			}
-			return a.print(rows, []column{
-				{"topic", "topic"},
-				{"qos", "qos"},
-				{"size", "payload_bytes"},
-				{"encoding", "payload_encoding"},
-				{"payload", "payload"},
-			})
+			return a.printList(rows)
 		})
 	cmd.Flags().IntVar(&limit, "limit", 1000, "list at most this many; 0 = no limit")
-	return cmd
+	return a.asList([]column{
+		{"topic", "topic"}, {"qos", "qos"}, {"size", "payload_bytes"}, {"encoding", "payload_encoding"}, {"payload", "payload"},
+	}, cmd)
 }
 
 func (a *app) deleteRetained() *cobra.Command {
@@ -65,7 +61,7 @@ func (a *app) deleteRetained() *cobra.Command {
 				deleted++
 				return true, nil
 			})
-			fmt.Fprintf(a.out, "Retained messages deleted: %d\n", deleted)
+			a.say("Retained messages deleted: %d", deleted)
 			return err
 		})
 	cmd.Long = "Delete the retained messages that match an MQTT topic filter, and that you may read. As in MQTT, this\n" +

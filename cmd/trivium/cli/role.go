@@ -18,14 +18,7 @@ func (c *client) patchRole(name string, patch api.RolePatch) error {
 func (a *app) roleCommand() *cobra.Command {
 	const many = 100
 	describe := a.verb("describe NAME", "Show a role's permissions", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetRole.Call(api.NamePath{Name: args[0]}), &row); err != nil {
-			return err
-		}
-		if a.format != "table" {
-			return a.printOne(row)
-		}
-		return a.printRole(row)
+		return a.describe(c, api.GetRole.Call(api.NamePath{Name: args[0]}), roleSections)
 	})
 
 	tags := a.accessVerb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many,
@@ -45,11 +38,11 @@ func (a *app) roleCommand() *cobra.Command {
 
 var roleColumns = []column{{"name", "name"}, {"tags", "tags"}, {"description", "description"}}
 
-// printRole prints a role, followed by the table of what it allows and denies.
-func (a *app) printRole(row json.RawMessage) error {
+// roleRules returns what a role allows and denies.
+func roleRules(_ *client, row json.RawMessage) (rawList, error) {
 	var r definitions.Role
 	if err := json.Unmarshal(row, &r); err != nil {
-		return fmt.Errorf("unexpected response from the node: %w", err)
+		return nil, fmt.Errorf("unexpected response from the node: %w", err)
 	}
 
 	var rules rawList
@@ -59,12 +52,7 @@ func (a *app) printRole(row json.RawMessage) error {
 			rules = append(rules, text)
 		}
 	}
-
-	if err := a.print(rawList{row}, roleColumns); err != nil || len(rules) == 0 {
-		return err
-	}
-	fmt.Fprintln(a.out)
-	return a.print(rules, append([]column{{"tenant", "vhost"}}, ruleColumns...))
+	return rules, nil
 }
 
 func (a *app) setRole() *cobra.Command {

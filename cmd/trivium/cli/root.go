@@ -72,6 +72,7 @@ func root() *cobra.Command {
 	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
 	cmd.AddCommand(demoCommand(), profileCommand())
 	groupCommands(cmd)
+	addCompletions(cmd)
 	return cmd
 }
 

@@ -14,9 +14,9 @@ func (a *app) routeCommand() *cobra.Command {
 	return noun("route", "Route the records of a topic to MQTT or to an exchange",
 		a.listCommand("List routes", byTenant(api.ListRoutes),
 			column{"tenant", "vhost"}, column{"name", "name"}, column{"topic", "topic"},
-			column{"exchange", "exchange"}, column{"template", "template"},
 			column{"state", "state"}, column{"lag", "lag"}, column{"routed", "routed"}, column{"rejected", "rejected"},
-		), a.setRoute(), remove, a.describeCommand("describe NAME", "Show a route with its latest error", api.GetRoute.Call))
+			column{"template", "template"}, wideOnly, column{"exchange", "exchange"},
+		), a.setRoute(), remove, a.describeCommand("Show a route with its latest error", api.GetRoute.Call, routeSections))
 }
 
 func (a *app) setRoute() *cobra.Command {

@@ -245,7 +245,7 @@ func (e *ruleCommands) clear() *cobra.Command {
 var ruleColumns = []column{{"effect", "effect"}, {"access", "access"}, {"resource", "resource"}, {"match", "match"}}
 
 func (e *ruleCommands) list() *cobra.Command {
-	return e.a.verb("list [USER]", "List the rules, patterns and tags of all users and roles, or all that apply to one user",
+	cmd := e.a.verb("list [USER]", "List the rules, patterns and tags of all users and roles, or all that apply to one user",
 		0, 1, func(c *client, args []string) error {
 			call := api.ListAccess.Call(none)
 			if len(args) > 0 {
@@ -260,8 +260,9 @@ func (e *ruleCommands) list() *cobra.Command {
 				var row definitions.AccessRow
 				return e.a.tenant != "" && json.Unmarshal(text, &row) == nil && !access.MatchAny([]string{row.VHost}, e.a.tenant)
 			})
-			return e.a.print(rows, append([]column{{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}}, ruleColumns...))
+			return e.a.printList(rows)
 		})
+	return e.a.asList(append([]column{{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}}, ruleColumns...), cmd)
 }
 
 // testCall returns the request that tests the rules of a user for a resource.

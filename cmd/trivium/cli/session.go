@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -15,11 +14,7 @@ const sessionPageSize = 500
 
 func (a *app) sessionCommand() *cobra.Command {
 	describe := a.verb("describe CLIENT-ID", "Show a session with its subscriptions", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetMQTTSession.Call(a.session(args[0])), &row); err != nil {
-			return err
-		}
-		return a.printSession(row)
+		return a.describe(c, getSession(a.object(args[0])), sessionSections)
 	})
 	remove := a.verb("delete CLIENT-ID", "Delete a session with its messages, and disconnect its client", 1, 1,
 		func(c *client, args []string) error {
@@ -46,12 +41,7 @@ func (a *app) listSessions() *cobra.Command {
 			return err
 		}
 
-		err = a.print(rows, []column{
-			{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"},
-			{"connected", "connected"}, {"subscriptions", "subscriptions"},
-			{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
-			{"expiry", "expiry_seconds"}, {"data-group", "data_group"},
-		})
+		err = a.printList(rows)
 		if err == nil && len(missing) > 0 {
 			return fmt.Errorf("the list is incomplete: the data groups %v did not answer", missing)
 		}
@@ -61,7 +51,11 @@ func (a *app) listSessions() *cobra.Command {
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only the client IDs that begin with this `text`")
 	cmd.Flags().StringVar(&owner, "of-user", "", "list only the sessions of this `user`")
 	cmd.Flags().IntVar(&limit, "limit", 0, "list at most this many sessions (default: all)")
-	return cmd
+	return a.asList([]column{
+		{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"}, {"connected", "connected"},
+		{"subscriptions", "subscriptions"}, {"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
+		{"expiry", "expiry_seconds"}, wideOnly, {"data-group", "data_group"},
+	}, cmd)
 }
 
 // readSessions follows the cursor until it has limit sessions, or all if limit is 0. It also returns
@@ -88,32 +82,6 @@ func readSessions(c *client, query api.ListMQTTSessionsRequest, limit int) (rows
 	}
 }
 
-// printSession prints a session. In the table format, its subscriptions follow in a table of their own.
-func (a *app) printSession(row json.RawMessage) error {
-	if a.format != "table" {
-		return a.printOne(row)
-	}
-
-	var fields map[string]json.RawMessage
-	var details struct {
-		Subscriptions rawList `json:"subscription_details"`
-	}
-	if err := errors.Join(json.Unmarshal(row, &fields), json.Unmarshal(row, &details)); err != nil {
-		return fmt.Errorf("unexpected response from the node: %w", err)
-	}
-
-	delete(fields, "subscription_details")
-	summary, err := json.Marshal(fields)
-	if err != nil {
-		return fmt.Errorf("print: %w", err)
-	}
-	if err := a.printOne(summary); err != nil {
-		return err
-	}
-
-	fmt.Fprintln(a.out)
-	return a.print(details.Subscriptions, []column{
-		{"filter", "filter"}, {"qos", "qos"}, {"storage", "storage"},
-		{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
-	})
+func getSession(at api.ObjectPath) api.Call {
+	return api.GetMQTTSession.Call(api.MQTTSessionPath{TenantPath: api.TenantPath{VHost: at.VHost}, Client: at.Name})
 }

@@ -30,16 +30,12 @@ func (a *app) findShovel(name string, err error) error {
 
 func (a *app) shovelCommand() *cobra.Command {
 	list := a.listCommand("List shovels and moves", byTenant(api.ListShovels),
-		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"},
-		column{"to", "dest_uri"}, column{"state", "state"},
-		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"},
-		column{"dead-letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
+		column{"tenant", "vhost"}, column{"name", "name"}, column{"state", "state"}, column{"moved", "forwarded"},
+		column{"dead-letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"},
+		wideOnly, column{"filtered", "filtered"}, column{"unroutable", "unroutable"},
+		column{"from", "src_uri"}, column{"to", "dest_uri"})
 	describe := a.verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetShovel.Call(a.object(args[0])), &row); err != nil {
-			return a.findShovel(args[0], err)
-		}
-		return a.printDescription(row)
+		return a.findShovel(args[0], a.describe(c, api.GetShovel.Call(a.object(args[0])), shovelSections))
 	})
 
 	change := func(verb, short string, op api.Operation[api.ObjectPath, api.NoContent]) *cobra.Command {
@@ -257,7 +253,7 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 	}
 
 	if a.format == "table" {
-		fmt.Fprintf(a.out, "moved %s\n", messageCount(int64(move.Moved)))
+		a.say("moved %s", messageCount(int64(move.Moved)))
 	} else if err := a.printOne(row); err != nil {
 		return err
 	}

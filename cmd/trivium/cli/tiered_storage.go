@@ -57,8 +57,7 @@ func (a *app) relocateCommand() *cobra.Command {
 			if err := c.doWithProgress(call, &moved, newProgress("listing", mebibytes)); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.out, "the cluster's segments are now in %s; give all nodes that bucket and prefix\n",
-				cell(moved.Location))
+			a.say("the cluster's segments are now in %s; give all nodes that bucket and prefix", moved.Location)
 			return nil
 		})
 	cmd.Flags().BoolVar(&force, "force", false, "even if objects are absent there; they are then reported as lost")

@@ -43,12 +43,12 @@ func (a *app) topicCommand() *cobra.Command {
 	})
 	return noun("topic", "Manage topics", a.listCommand("List topics", byTenant(api.ListTopics),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"partitions", "partitions"},
-		column{"leader", "leader"}, column{"queue", "queue"}, column{"groups", "groups"}, column{"retention", "retention_ms"},
-		column{"disk", "disk_bytes"}, column{"bucket", "bucket_bytes"},
+		column{"groups", "groups"}, column{"retention", "retention_ms"}, column{"disk", "disk_bytes"},
 		column{"oldest", "oldest_record_age_ms"}, column{"rate", "publish_rate"},
+		wideOnly, column{"leader", "leader"}, column{"queue", "queue"}, column{"bucket", "bucket_bytes"},
 		column{"receives-mqtt", "receives_mqtt"}, column{"kafka-name", "names.kafka"},
 	), create, a.alterTopic(), remove, a.deleteSettled(),
-		a.describeCommand("describe NAME", "Show a topic with its partitions", api.GetTopic.Call),
+		a.describeCommand("Show a topic with its partitions", api.GetTopic.Call, topicSections),
 		a.searchCommand("topic", ""), a.receiveMQTT())
 }
 

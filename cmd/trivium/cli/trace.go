@@ -55,6 +55,7 @@ func (a *app) traceCommand() *cobra.Command {
 	cmd.Flags().StringVar(&clientID, "client-id", "", "MQTT or Kafka client `ID`, or AMQP connection name")
 	cmd.Flags().StringVar(&user, "of-user", "", "`name` of the user whose connections to trace")
 	durationVar(cmd.Flags(), &duration, "duration", time.Minute, "length of the trace, at most 1h")
+	cmd.Annotations = map[string]string{formatsAnnotation: "table json"}
 	return cmd
 }
 

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
-
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -10,26 +8,16 @@ import (
 
 func (a *app) transactionCommand() *cobra.Command {
 	var all bool
-	list := a.verb("list", "List the transactions that are open or ending", 0, 0, func(c *client, _ []string) error {
-		query := api.ListTransactionsRequest{TenantPath: a.listedTenant(), All: all}
-		var rows rawList
-		if err := c.do(api.ListTransactions.Call(query), &rows); err != nil {
-			return err
-		}
-
-		return a.print(rows, []column{
-			{"tenant", "vhost"}, {"id", "transactional_id"}, {"user", "user"}, {"state", "state"}, {"age", "age_ms"},
-			{"timeout", "timeout_ms"}, {"topics", "topics"},
-		})
-	})
+	query := func(a *app) api.Call {
+		return api.ListTransactions.Call(api.ListTransactionsRequest{TenantPath: a.listedTenant(), All: all})
+	}
+	list := a.listCommand("List the transactions that are open or ending", query,
+		column{"tenant", "vhost"}, column{"id", "transactional_id"}, column{"user", "user"}, column{"state", "state"},
+		column{"age", "age_ms"}, column{"timeout", "timeout_ms"}, column{"topics", "topics"})
 
 	list.Flags().BoolVar(&all, "all", false, "also list the transactional IDs without such a transaction")
 	describe := a.verb("describe ID", "Show a transactional ID and its transaction", 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(api.GetTransaction.Call(a.transaction(args[0])), &row); err != nil {
-			return err
-		}
-		return a.printOne(row)
+		return a.describe(c, api.GetTransaction.Call(a.transaction(args[0])), transactionSections)
 	})
 
 	abort := a.verb("abort ID", "Abort an open transaction in all its partitions, and fence its producer", 1, 1,

@@ -49,22 +49,15 @@ func (a *app) userCommand() *cobra.Command {
 func (a *app) describeUser() *cobra.Command {
 	return a.verb("describe NAME", "Show a user with all the rules that apply to it", 1, 1, func(c *client, args []string) error {
 		// The other fields are the password's hashes.
-		user := api.UserPath{User: args[0]}
-		var row json.RawMessage
-		if err := c.do(api.GetUser.Call(user).Columns("name", "tags", "roles", "limits"), &row); err != nil {
-			return err
-		}
-		if err := a.printDescription(row); err != nil || a.format != "table" {
-			return err
-		}
-
-		var rules rawList
-		if err := c.do(api.ListUserAccess.Call(user), &rules); err != nil || len(rules) == 0 {
-			return err
-		}
-		fmt.Fprintln(a.out)
-		return a.print(rules, append([]column{{"tenant", "vhost"}, {"role", "role"}}, ruleColumns...))
+		get := api.GetUser.Call(api.UserPath{User: args[0]}).Columns("name", "tags", "roles", "limits")
+		return a.describe(c, get, userSections)
 	})
+}
+
+func userRules(c *client, user json.RawMessage) (rules rawList, err error) {
+	name, _ := rawField(user, "name").(string)
+	err = c.do(api.ListUserAccess.Call(api.UserPath{User: name}), &rules)
+	return rules, err
 }
 
 func (c *client) putUser(name string, settings definitions.UserSettings) error {
@@ -151,15 +144,18 @@ func (a *app) tenantCommand() *cobra.Command {
 	create.Flags().StringVar(&about, "description", "", "description of the tenant")
 	create.Flags().StringVar(&queueType, "default-queue-type", "",
 		"type of durable queues declared without one: classic, quorum or stream")
-	var yes bool
 	remove := a.verb("delete NAME", "Delete a tenant with everything in it", 1, 1, func(c *client, args []string) error {
-		if args[0] == defaultTenant && !yes {
-			return usage("%q is the default tenant; add --yes to delete it and everything in it", args[0])
-		}
 		return c.change(api.DeleteVHost.Call(api.TenantPath{VHost: args[0]}))
 	})
 
-	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
+	remove.Long = remove.Short + ".\nThe default tenant " + defaultTenant + " always needs --yes."
+	remove.PreRunE = func(cmd *cobra.Command, args []string) error {
+		if args[0] == defaultTenant && !isOn(cmd, "yes") {
+			return usage("%q is the default tenant; add --yes to delete it and everything in it", args[0])
+		}
+		return nil
+	}
+
 	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts",
 		a.listCommand("List tenants", whole(api.ListVHosts),
 			column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
@@ -252,22 +248,18 @@ The command says which queues the policy gets, passes over, and takes from other
 	remove := a.verb("delete NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
 		return c.change(policyOperation(operator, api.DeletePolicy, api.DeleteOperatorPolicy).Call(a.object(args[0])))
 	})
-	list := a.verb("list", "List policies", 0, 0, func(c *client, _ []string) error {
-		list := policyOperation(operator, api.ListPolicies, api.ListOperatorPolicies)
-		var rows rawList
-		if err := c.do(list.Call(a.listedTenant()), &rows); err != nil {
-			return err
-		}
-		return a.print(rows, []column{{"tenant", "vhost"}, {"name", "name"}, {"pattern", "pattern"}, {"apply-to", "apply-to"},
-			{"priority", "priority"}, {"definition", "definition"}})
-	})
+	query := func(a *app) api.Call {
+		return policyOperation(operator, api.ListPolicies, api.ListOperatorPolicies).Call(a.listedTenant())
+	}
+	list := a.listCommand("List policies", query, column{"tenant", "vhost"}, column{"name", "name"}, column{"pattern", "pattern"},
+		column{"apply-to", "apply-to"}, column{"priority", "priority"}, column{"definition", "definition"})
 
-	describe := a.describeCommand("describe NAME", "Show a policy", func(at api.ObjectPath) api.Call {
+	describe := a.describeCommand("Show a policy", func(at api.ObjectPath) api.Call {
 		if operator {
 			return api.GetOperatorPolicy.Call(at)
 		}
 		return api.GetPolicy.Call(at)
-	})
+	}, policySections)
 
 	cmd := noun("policy", "Manage policies for queues and exchanges", list, describe, set, withRabbitMQForms(remove, "clear"))
 	cmd.PersistentFlags().BoolVar(&operator, "operator", false,

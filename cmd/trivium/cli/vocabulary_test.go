@@ -198,8 +198,9 @@ func TestHelpAndMessagesSayTenant(t *testing.T) {
 	}
 
 	_, out, err := run(t, http.StatusOK,
-		`{"vhost":"a","name":"vhost","last_error":"no queue 'q' in vhost 'a'"}`, "", "route", "describe", "r")
-	if want := "name        vhost\ntenant      a\nlast_error  no queue 'q' in tenant 'a'\n"; err != nil || out != want {
+		`{"vhost":"a","name":"vhost","reason":"no queue 'q' in vhost 'a'"}`, "", "route", "describe", "r")
+	want := "Route\n  Name    vhost\n  Tenant  a\n  Reason  no queue 'q' in tenant 'a'\n"
+	if err != nil || out != want {
 		t.Errorf("route describe: got %q, error %v; want %q", out, err, want)
 	}
 }

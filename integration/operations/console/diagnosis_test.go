@@ -232,7 +232,7 @@ func TestQueueHistoryAndDescription(t *testing.T) {
 	harness.Must(t, err)
 	_, err = ch.Consume(queue, "worker", false, false, false, false, nil)
 	harness.Must(t, err)
-	trivium(t, 0, "queue describe "+queue, "oldest_message_age_ms", "message_bytes", "worker", "billing-7")
+	trivium(t, 0, "queue describe "+queue, "Oldest message", "Size", "worker", "billing-7")
 }
 
 func TestTopicAlter(t *testing.T) {

@@ -233,8 +233,9 @@ func TestExportInEitherFormatHasNoDifference(t *testing.T) {
 		harness.Must(t, err)
 
 		out := n.run(0, "diff"+c.flags, string(text)) + n.run(0, "import"+c.flags, string(text))
-		if out != "" || !strings.Contains(string(text), c.line) {
-			t.Errorf("%s: got the output %q for\n%s\nwant none, and the line %q", c.name, out, text, c.line)
+		onlyConfirms := strings.HasPrefix(out, "Imported the definitions") && strings.Count(out, "\n") == 1
+		if !onlyConfirms || !strings.Contains(string(text), c.line) {
+			t.Errorf("%s: got the output %q for\n%s\nwant no difference, and the line %q", c.name, out, text, c.line)
 		}
 	}
 }

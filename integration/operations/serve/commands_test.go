@@ -210,3 +210,35 @@ func TestDescriptionsRoundAndGroupFigures(t *testing.T) {
 		t.Errorf("user describe: got %q, want no password hash", out)
 	}
 }
+
+func TestShellCompletesNames(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	for _, line := range []string{
+		"tenant create shop", "queue create jobs", "queue create journal -t shop", "role tags reader",
+		`policy set short ^j {"max-length":5}`, "shovel set relay src-queue=jobs dest-queue=done --stopped",
+	} {
+		command(t, 0, line)
+	}
+
+	for line, want := range map[string]string{
+		"queue purge j":         "jobs",
+		"queue purge -t shop j": "journal",
+		"queue list -t s":       "shop",
+		"queue list -o w":       "wide",
+		"sub j":                 "jobs",
+		"sub --protocol k":      "kafka",
+		"binding create amq.f":  "amq.fanout",
+		"group rewind j":        "jobs",
+		"rule allow g":          "guest",
+		"user roles guest a r":  "reader",
+		"policy delete s":       "short",
+		"shovel start r":        "relay",
+	} {
+		// On a busy machine, an attempt may give up.
+		wait.Equal(t, "the completions of "+line, want, func() string {
+			names, _, _ := strings.Cut(command(t, 0, "__complete "+line), "\n:")
+			return names
+		})
+	}
+}

@@ -1,0 +1,160 @@
+package cli
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+)
+
+// change declares what a command says after it has changed something. In its texts, $1 and $2 are the quoted arguments,
+// and $in names the selected tenant.
+type change struct {
+	done    string  // empty if the command says more than a fixed text can
+	existed string  // replaces done if the node has created nothing
+	count   counter // set if the command discards messages
+}
+
+// changes has the commands by their paths.
+var changes = map[string]change{
+	"queue create":           {done: "Created queue $1 $in", existed: "Queue $1 exists already $in"},
+	"queue delete":           {done: "Deleted queue $1 $in", count: countQueue},
+	"queue purge":            {done: "Purged queue $1 $in", count: countPurged},
+	"queue pause":            {done: "Paused queue $1 $in"},
+	"queue resume":           {done: "Resumed queue $1 $in"},
+	"queue receive-mqtt":     {done: "Queue $1 $in now receives its MQTT topic"},
+	"queue delete-settled":   {done: "Deleted the settled records of queue $1 $in", count: countSettled},
+	"topic create":           {done: "Created topic $1 $in", existed: "Updated topic $1 $in"},
+	"topic alter":            {done: "Updated topic $1 $in"},
+	"topic delete":           {done: "Deleted topic $1 $in", count: countTopic},
+	"topic receive-mqtt":     {done: "Topic $1 $in now receives its MQTT topic"},
+	"topic delete-settled":   {done: "Deleted the settled records of topic $1 $in", count: countSettled},
+	"exchange create":        {done: "Created exchange $1 $in", existed: "Exchange $1 exists already $in"},
+	"exchange delete":        {done: "Deleted exchange $1 $in"},
+	"binding create":         {done: "Bound $2 to exchange $1 $in"},
+	"binding delete":         {done: "Deleted a binding from exchange $1 to $2 $in"},
+	"group delete":           {done: "Deleted group $1 $in", count: countGroup},
+	"retained delete":        {count: countRetained},
+	"route set":              {done: "Set route $1 $in"},
+	"route delete":           {done: "Deleted route $1 $in"},
+	"shovel set":             {done: "Set shovel $1 $in"},
+	"shovel start":           {done: "Started shovel $1 $in"},
+	"shovel stop":            {done: "Stopped shovel $1 $in"},
+	"shovel delete":          {done: "Deleted shovel $1 $in", count: countShovel},
+	"policy set":             {done: "Set policy $1 $in"},
+	"policy delete":          {done: "Deleted policy $1 $in"},
+	"definitions import":     {done: "Imported the definitions in $1"},
+	"connection close":       {done: "Closed connection $1"},
+	"session delete":         {done: "Deleted session $1 $in", count: countSession},
+	"transaction abort":      {done: "Aborted the transaction of $1 $in"},
+	"user create":            {done: "Created user $1"},
+	"user delete":            {done: "Deleted user $1", count: countSessionsOfUser},
+	"user password":          {done: "Changed the password of user $1"},
+	"user roles":             {done: "Set the roles of user $1"},
+	"user tags":              {done: "Set the tags of user $1"},
+	"role set":               {done: "Set the permissions of role $1 $in"},
+	"role clear":             {done: "Removed the permissions of role $1 $in"},
+	"role tags":              {done: "Set the tags of role $1"},
+	"role delete":            {done: "Deleted role $1"},
+	"identity revoke":        {done: "Revoked identity $1", count: countSessionsOfUser},
+	"identity restore":       {done: "Restored identity $1"},
+	"tenant create":          {done: "Created tenant $1", existed: "Updated tenant $1"},
+	"tenant delete":          {done: "Deleted tenant $1", count: countTenant},
+	"permission set":         {done: "Set the permissions of user $1 $in"},
+	"permission clear":       {done: "Removed the permissions of user $1 $in"},
+	"topic-permission set":   {done: "Set the topic permissions of user $1 for exchange $2 $in"},
+	"topic-permission clear": {done: "Removed topic permissions of user $1 $in"},
+	"rule allow":             {done: "Added to the rules of $1 $in"},
+	"rule deny":              {done: "Added to the denials of $1 $in"},
+	"rule remove":            {done: "Removed rules of $1 $in"},
+	"rule clear":             {done: "Removed rules of $1 $in"},
+}
+
+// commandPath returns the path of cmd without the name of the program, such as "queue purge".
+func commandPath(cmd *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+}
+
+// isOn reports whether cmd has a boolean flag that is true.
+func isOn(cmd *cobra.Command, flag string) bool {
+	on, _ := cmd.Flags().GetBool(flag)
+	return on
+}
+
+// runChange calls run for a command in changes. It asks first if run would discard messages, and then says what it did.
+func (a *app) runChange(cmd *cobra.Command, c *client, args []string, run func(*client, []string) error) error {
+	declared := changes[commandPath(cmd)]
+	expand := strings.NewReplacer(
+		"$1", "'"+args[0]+"'",
+		"$2", "'"+args[min(1, len(args)-1)]+"'",
+		"$in", "in tenant '"+a.selectedTenant().VHost+"'",
+	).Replace
+
+	if declared.count != nil && !isOn(cmd, "yes") && isTerminal(a.in) && isTerminal(a.errOut) {
+		if err := a.confirmLoss(c, cmd, declared, args[0]); err != nil {
+			return err
+		}
+	}
+
+	// The count is read again, because the answer may have taken long.
+	discarded := ""
+	if declared.count != nil && declared.done != "" {
+		onlyDiscards := cmd.Name() == "purge" || cmd.Name() == "delete-settled"
+		if l, err := a.count(c, declared.count, args[0]); err == nil && (l != loss{} || onlyDiscards) {
+			discarded = ", discarding " + l.String()
+		}
+	}
+	if err := run(c, args); err != nil || declared.done == "" {
+		return err
+	}
+
+	if declared.existed != "" && !c.created {
+		declared.done = declared.existed
+	}
+	a.say("%s%s.", expand(declared.done), discarded)
+	return nil
+}
+
+// confirmLoss asks whether to go on, unless the change is known to discard nothing or to fail.
+func (a *app) confirmLoss(c *client, cmd *cobra.Command, declared change, name string) error {
+	l, err := a.count(c, declared.count, name)
+	if isNotFound(err) || (err == nil && l == loss{}) {
+		return nil
+	}
+
+	subject := fmt.Sprintf("%s '%s'", commandPath(cmd), name)
+	if declared.done == "" || strings.Contains(declared.done, "$in") {
+		subject += fmt.Sprintf(" in tenant '%s'", a.selectedTenant().VHost)
+	}
+	if err != nil {
+		return a.confirm(fmt.Sprintf("%s may discard messages, which could not be counted: %v. Continue?", subject, err))
+	}
+	return a.confirm(fmt.Sprintf("%s discards %s. Continue?", subject, l))
+}
+
+// confirm asks a question, and returns an error unless the answer is yes.
+func (a *app) confirm(question string) error {
+	fmt.Fprint(a.errOut, cell(question), " [y/N] ")
+	answer, _ := bufio.NewReader(a.in).ReadString('\n') // no answer is a refusal
+	answer = strings.ToLower(strings.TrimSpace(answer))
+	if answer != "y" && answer != "yes" {
+		return errors.New("nothing was changed")
+	}
+	return nil
+}
+
+// say prints one line about a change on standard error, unless a program has asked for JSON or YAML.
+func (a *app) say(format string, args ...any) {
+	if a.format == "table" {
+		fmt.Fprintln(a.errOut, cell(fmt.Sprintf(format, args...)))
+	}
+}
+
+func isTerminal(stream any) bool {
+	file, isFile := stream.(*os.File)
+	return isFile && term.IsTerminal(int(file.Fd()))
+}

@@ -1,0 +1,128 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// countTimeout limits how long counting delays a change.
+const countTimeout = 5 * time.Second
+
+var errNoCount = errors.New("a leader did not answer")
+
+// loss is what a change discards: messages, and further records that could still be replayed.
+type loss struct{ messages, history int64 }
+
+func (l loss) String() string {
+	if l.history == 0 {
+		return messageCount(l.messages)
+	}
+	return messageCount(l.messages) + " and a history of " + recordCount(l.history)
+}
+
+// counter returns what a command would discard. at has the selected tenant and the command's first argument.
+type counter func(c *client, at api.ObjectPath) (loss, error)
+
+func (a *app) count(c *client, count counter, name string) (loss, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, countTimeout)
+	defer cancel()
+
+	limited := *c
+	limited.ctx = ctx
+	return count(&limited, a.object(name))
+}
+
+// sumFields adds up some counts of all rows. An object that is down has none.
+func sumFields(rows rawList, fields ...string) (l loss, err error) {
+	for _, row := range rows {
+		for _, name := range fields {
+			n, ok := rawField(row, name).(int64)
+			if !ok || rawField(row, "incomplete") == true {
+				return loss{}, errNoCount
+			}
+			l.messages += n
+		}
+	}
+	return l, nil
+}
+
+// countFields returns a counter that adds up some fields of one object, unless keeps reports that its messages stay.
+// keeps may be nil.
+func countFields(get func(api.ObjectPath) api.Call, keeps func(json.RawMessage) bool, fields ...string) counter {
+	return func(c *client, at api.ObjectPath) (loss, error) {
+		var row json.RawMessage
+		if err := c.do(get(at), &row); err != nil || (keeps != nil && keeps(row)) {
+			return loss{}, err
+		}
+		return sumFields(rawList{row}, fields...)
+	}
+}
+
+var (
+	countPurged  = countFields(api.GetQueue.Call, nil, "messages_ready", "messages_delayed")
+	countTopic   = countFields(api.GetTopic.Call, nil, "messages")
+	countSettled = countFields(api.GetSettled.Call, nil, "records")
+	countSession = countFields(getSession, nil, "messages_ready", "messages_unacknowledged")
+
+	// A Kafka consumer group has only offsets.
+	countGroup = countFields(api.GetGroup.Call, func(row json.RawMessage) bool {
+		return rawField(row, "kind") == "kafka"
+	}, "lag")
+
+	// Only a shovel from an exchange or an MQTT filter has a backlog of its own.
+	countShovel = countFields(api.GetShovel.Call, func(row json.RawMessage) bool {
+		return rawField(row, "src_exchange") == nil && rawField(row, "src_protocol") != "mqtt"
+	}, "lag")
+)
+
+func countQueue(c *client, at api.ObjectPath) (loss, error) {
+	var preview api.QueueDeletion
+	err := c.do(api.PreviewQueueDeletion.Call(at), &preview)
+	if !preview.DeletesTopic {
+		return loss{messages: preview.Messages}, err
+	}
+	return loss{preview.Messages, max(preview.LogMessages-preview.Messages, 0)}, err
+}
+
+func countRetained(c *client, at api.ObjectPath) (l loss, err error) {
+	reader := app{login: login{tenant: at.VHost}, format: "table"}
+	err = reader.eachRetained(c, at.Name, func(string, json.RawMessage) (bool, error) {
+		l.messages++
+		return true, nil
+	})
+	return l, err
+}
+
+func countSessionsOfUser(c *client, at api.ObjectPath) (loss, error) {
+	return countSessions(c, api.ListMQTTSessionsRequest{User: at.Name, Cursor: new("")})
+}
+
+func countSessions(c *client, query api.ListMQTTSessionsRequest) (loss, error) {
+	rows, missing, err := readSessions(c, query, 0)
+	if err != nil || len(missing) > 0 {
+		return loss{}, cmp.Or(err, errNoCount)
+	}
+	return sumFields(rows, "messages_ready", "messages_unacknowledged")
+}
+
+func countTenant(c *client, at api.ObjectPath) (loss, error) {
+	tenant := api.TenantPath{VHost: at.Name}
+	var queues, topics rawList
+	if err := cmp.Or(c.do(api.ListQueues.Call(tenant), &queues), c.do(api.ListTopics.Call(tenant), &topics)); err != nil {
+		return loss{}, err
+	}
+
+	queued, queuesErr := sumFields(queues, "messages")
+	logged, topicsErr := sumFields(topics, "messages")
+	held, sessionsErr := countSessions(c, api.ListMQTTSessionsRequest{TenantPath: tenant, Cursor: new("")})
+	retained, retainedErr := countRetained(c, api.ObjectPath{VHost: at.Name, Name: "#"})
+	if err := cmp.Or(queuesErr, topicsErr, sessionsErr, retainedErr); err != nil {
+		return loss{}, errors.New(err.Error()) // not wrapped, because a 404 here does not mean that the tenant is missing
+	}
+	return loss{queued.messages + held.messages + retained.messages, max(logged.messages-queued.messages, 0)}, nil
+}

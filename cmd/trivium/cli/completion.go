@@ -1,0 +1,158 @@
+package cli
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/pubsub"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+const (
+	completionTimeout = time.Second
+	noFiles           = cobra.ShellCompDirectiveNoFileComp
+)
+
+// completionLists has the request for the names of each kind of object.
+var completionLists = map[string]listCall{
+	"queue":           byTenant(api.ListQueues),
+	"topic":           byTenant(api.ListTopics),
+	"exchange":        byTenant(api.ListExchanges),
+	"group":           byTenant(api.ListGroups),
+	"route":           byTenant(api.ListRoutes),
+	"shovel":          byTenant(api.ListShovels),
+	"policy":          byTenant(api.ListPolicies),
+	"operator policy": byTenant(api.ListOperatorPolicies),
+	"user":            whole(api.ListUsers),
+	"role":            whole(api.ListRoles),
+	"tenant":          whole(api.ListVHosts),
+}
+
+// completedFlags lists the flags that take each kind of value.
+var completedFlags = map[string][]string{
+	"tenant":   {"tenant", "to-tenant"},
+	"user":     {"as", "run-as", "for-user", "of-user"},
+	"role":     {"roles"},
+	"queue":    {"queue", "dead-letter"},
+	"topic":    {"topic"},
+	"exchange": {"exchange"},
+	"profile":  {"profile"},
+	"protocol": {"protocol"},
+	"output":   {"output"},
+}
+
+// addCompletions lets the shell complete the arguments and flags of cmd and its subcommands.
+func addCompletions(cmd *cobra.Command) {
+	for kind, flags := range completedFlags {
+		values := func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			return completions(cmd, kind, prefix), noFiles
+		}
+		for _, flag := range flags {
+			_ = cmd.RegisterFlagCompletionFunc(flag, values) // fails if cmd lacks the flag, or inherits it
+		}
+	}
+
+	if !cmd.HasSubCommands() && !strings.Contains(cmd.Use, "FILE") {
+		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			return completions(cmd, argumentKind(cmd, args), prefix), noFiles
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		addCompletions(sub)
+	}
+}
+
+// argumentKind returns the kind of object that the argument after args names, going by its label in the usage line.
+func argumentKind(cmd *cobra.Command, args []string) string {
+	labels := strings.Fields(cmd.Use)[1:]
+	if len(args) >= len(labels) && !strings.Contains(cmd.Use, "...") {
+		return ""
+	}
+	label := strings.Trim(labels[min(len(args), len(labels)-1)], "[.]")
+	object := cmd.Parent().Name()
+	isDestination := label == "QUEUE" || label == "TARGET"
+
+	switch {
+	case isDestination && isOn(cmd, "to-exchange"):
+		return "exchange"
+	case isDestination:
+		return "queue"
+	case object == "rule" && label == "PATTERN":
+		return args[slices.Index(labels, "RESOURCE")]
+	case object == "cluster" && label == "GROUP", label == "NAME" && cmd.Name() == "create":
+		return ""
+	case label != "NAME":
+		return strings.ToLower(label)
+	case isOn(cmd, "role"):
+		return "role"
+	case object == "rule":
+		return "user"
+	case isOn(cmd, "operator"):
+		return "operator policy"
+	case object == "cluster" || !cmd.Parent().HasParent(): // isolate, pub and sub; every queue is a topic too
+		return "topic"
+	}
+	return object
+}
+
+// completions returns the values of a kind that begin with prefix. It returns none after an error or completionTimeout.
+func completions(cmd *cobra.Command, kind, prefix string) []string {
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
+	defer cancel()
+
+	// A context cannot interrupt the read of a password file, which may be a pipe. The process ends right after this call.
+	found := make(chan []string, 1)
+	go func() { found <- candidates(ctx, cmd, kind) }()
+
+	select {
+	case names := <-found:
+		return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) || cell(name) != name })
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+func candidates(ctx context.Context, cmd *cobra.Command, kind string) []string {
+	switch kind {
+	case "output":
+		return outputFormats(cmd)
+	case "protocol":
+		protocols := []string{pubsub.AMQP, pubsub.AMQP10, pubsub.MQTT, pubsub.Kafka}
+		if cmd.Name() == "pub" {
+			protocols = append(protocols, pubsub.HTTP)
+		}
+		return protocols
+	case "profile":
+		if f, err := loadProfiles(); err == nil {
+			return slices.Sorted(maps.Keys(f.Profiles))
+		}
+	}
+
+	// With --server, pub and sub have a login for a broker whose HTTP address is not known.
+	list := completionLists[kind]
+	if list == nil || cmd.Flags().Changed("server") {
+		return nil
+	}
+
+	// Copy the address and the login by their flags, because not every command stores them in an app.
+	var a app
+	var common cobra.Command
+	a.flags(&common)
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		_ = common.PersistentFlags().Set(f.Name, f.Value.String()) // fails for the command's own flags
+	})
+	a.format = "table"
+	a.list.onlyNames = true
+
+	var rows rawList
+	if c, err := a.client(ctx); err != nil || c.do(list(&a).Columns("name"), &rows) != nil {
+		return nil
+	}
+	return distinctNames(rows, "name")
+}

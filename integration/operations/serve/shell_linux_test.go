@@ -1,0 +1,67 @@
+package serve
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+)
+
+// atTerminal runs a command line at a pseudoterminal on which answer is typed, and returns what the terminal shows.
+func atTerminal(t *testing.T, line, answer string) string {
+	t.Helper()
+	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
+	if err != nil {
+		t.Skipf("no pseudoterminal: %v", err)
+	}
+	defer screen.Close()
+
+	harness.Must(t, unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0))
+	number, err := unix.IoctlGetInt(int(screen.Fd()), unix.TIOCGPTN)
+	harness.Must(t, err)
+	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	harness.Must(t, err)
+
+	fmt.Fprintln(screen, answer)
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", `"$0" `+line, harness.Binary(t))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal, terminal, terminal
+	_ = cmd.Run() // the caller checks the output
+	terminal.Close()
+
+	shown, _ := io.ReadAll(screen) // ends with EIO
+	return string(shown)
+}
+
+func TestDiscardingMessagesAsksOnlyAtATerminal(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	command(t, 0, "queue create jobs", "Created queue 'jobs'")
+	command(t, 0, "queue create jobs", "exists already")
+	command(t, 0, "queue create empty")
+
+	for _, c := range []struct {
+		line, answer, want string
+		asks               bool
+	}{
+		{"queue purge jobs", "", "nothing was changed", true},
+		{"queue delete jobs", "n", "discards 2 messages", true},
+		{"queue purge jobs", "y", "discarding 3 messages", true},
+		{"queue purge jobs --yes", "n", "discarding 1 message", false},
+		{"queue purge jobs </dev/null", "n", "discarding 1 message", false},
+		{"queue purge jobs 2>&1 | cat", "n", "discarding 1 message", false},
+		{"queue delete empty", "n", "Deleted queue 'empty'", false},
+		{"tenant delete /", "y", "add --yes", false},
+	} {
+		command(t, 0, "pub jobs m --server "+b.AMQP)
+		got := atTerminal(t, c.line, c.answer)
+		if strings.Contains(got, "[y/N]") != c.asks || !strings.Contains(got, c.want) {
+			t.Errorf("%s, answered with %q: got %q, want %q (with a question: %t)", c.line, c.answer, got, c.want, c.asks)
+		}
+	}
+}
