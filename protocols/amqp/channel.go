@@ -188,8 +188,8 @@ func (ch *channel) discard(fr wire.Frame) error {
 }
 
 // method handles one method frame. Publishes and acks are decoded without copying and
-// are batched. Any other method first flushes the batched acks and waits for earlier
-// publishes, so that it observes their effects.
+// are batched. Any other method first flushes the batched acks. Most also wait for earlier
+// publishes, so that they observe their effects.
 func (ch *channel) method(payload []byte) error {
 	id, err := wire.MethodID(payload)
 	if err != nil {
@@ -234,6 +234,9 @@ func (ch *channel) method(payload []byte) error {
 	if id == wire.IDChannelClose && ch.tx != nil && ch.c.blocked.alarm.Load() {
 		ch.tx.cancel() // a commit would wait for the alarm to clear
 	}
+	if ch.tx == nil && onlyDeclares(m) {
+		return ch.execute(m, payload)
+	}
 	if ch.maySetAside(m, len(payload)) {
 		ch.setAside(payload)
 		return nil
@@ -244,7 +247,20 @@ func (ch *channel) method(payload []byte) error {
 	return ch.execute(m, payload)
 }
 
-// execute handles m, which was decoded from payload, once the channel's earlier publishes have their outcomes.
+// onlyDeclares reports whether m only ensures that something exists. Such a method need not wait for earlier publishes,
+// which are already routed. Clients use a passive queue.declare to count messages, so that one waits. So does the
+// declaration of an additional share group, which may start at the end of the log.
+func onlyDeclares(m wire.Method) bool {
+	switch m := m.(type) {
+	case *wire.ExchangeDeclare, *wire.ExchangeBind, *wire.QueueBind:
+		return true
+	case *wire.QueueDeclare:
+		return !m.Passive && !kernel.IsShare(m.Queue)
+	}
+	return false
+}
+
+// execute handles m, which was decoded from payload, unless an earlier publish of the channel has failed.
 func (ch *channel) execute(m wire.Method, payload []byte) error {
 	if ch.confirms != nil {
 		ch.confirms.Flush() // the kernel may not have done so yet, and no confirm can follow close-ok

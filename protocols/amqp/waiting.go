@@ -9,10 +9,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// A method follows the earlier publishes of its channel, so it waits for their sync. Many applications share one
-// connection among their threads, and close a channel or declare for each publish. If the reader waited for each such
-// method, the connection would store one message per sync. The reader therefore sets channel.close, queue.declare and
-// exchange.declare aside, and goes on with the other channels.
+// Most methods follow the earlier publishes of their channel, so they wait for a sync. Many applications share one
+// connection among their threads, and close a channel or check a queue for each publish. If the reader waited for each
+// such method, the connection would store one message per sync. The reader therefore sets channel.close and a passive
+// queue.declare aside, and goes on with the other channels.
 //
 // A goroutine waits for the channel's publishes and then interrupts the reader, which finishes the method: it raises a
 // publish error or calls the handler. If the connection ends first, the method is abandoned without effect or answer.
@@ -45,16 +45,10 @@ func (ch *channel) maySetAside(m wire.Method, size int) bool {
 		return false
 	}
 
-	// After no-wait, a client may rely on the declaration at once, also on another channel.
-	switch m := m.(type) {
-	case *wire.ChannelClose:
-		return true
-	case *wire.QueueDeclare:
-		return !m.NoWait
-	case *wire.ExchangeDeclare:
-		return !m.NoWait
+	if declare, ok := m.(*wire.QueueDeclare); ok {
+		return declare.Passive
 	}
-	return false
+	return m.ID() == wire.IDChannelClose
 }
 
 // setAside makes a copy of a valid method the channel's waiting method.

@@ -165,9 +165,8 @@ func publishAnd(channel uint16, methods ...wire.Method) []byte {
 
 // waitingMethods has the answer to each method that is set aside, after one publish on channel 1.
 var waitingMethods = map[wire.Method]string{
-	&wire.ChannelClose{}:                                 "1 channel.close-ok",
-	&wire.QueueDeclare{Queue: "q"}:                       "1 queue.declare-ok 1",
-	&wire.ExchangeDeclare{Exchange: "x", Type: "direct"}: "1 exchange.declare-ok",
+	&wire.ChannelClose{}:                          "1 channel.close-ok",
+	&wire.QueueDeclare{Queue: "q", Passive: true}: "1 queue.declare-ok 1",
 }
 
 func TestWaitingMethodsShareOneSync(t *testing.T) {
@@ -216,7 +215,7 @@ func TestWaitingMethodSurvivesEvents(t *testing.T) {
 			c.expect(answer)
 
 			c.node.alarm(false)
-			c.Send(2, &wire.QueueDeclare{Queue: "q"})
+			c.Send(2, &wire.QueueDeclare{Queue: "q", Passive: true})
 			c.expect()
 			c.node.sync(nil)
 			c.expect("2 queue.declare-ok 2")
@@ -256,10 +255,13 @@ func TestWaitingMethodKeepsTheOrderOfFrames(t *testing.T) {
 		methods []wire.Method
 		want    []string
 	}{
-		{"no-wait queue", []wire.Method{&wire.QueueDeclare{Queue: "q", NoWait: true}}, nil},
-		{"no-wait exchange", []wire.Method{&wire.ExchangeDeclare{Exchange: "x", Type: "direct", NoWait: true}}, nil},
+		{"additional share group", []wire.Method{&wire.QueueDeclare{Queue: "$share/g/q", NoWait: true}}, nil},
 		{"reopen", []wire.Method{&wire.ChannelClose{}, &wire.ChannelOpen{}}, []string{"1 channel.close-ok", "1 channel.open-ok"}},
-		{"purge", []wire.Method{&wire.QueueDeclare{Queue: "q"}, &wire.QueuePurge{}}, []string{"1 queue.declare-ok 1", "1 queue.purge-ok"}},
+		{
+			"purge",
+			[]wire.Method{&wire.QueueDeclare{Queue: "q", Passive: true}, &wire.QueuePurge{}},
+			[]string{"1 queue.declare-ok 1", "1 queue.purge-ok"},
+		},
 		{"refusal", []wire.Method{&wire.QueueDeclare{Queue: "none", Passive: true}, &wire.BasicQos{}}, []string{"1 channel.close 404 50"}},
 	} {
 		runWaiting(t, tc.name, func(_ *testing.T, c *waitingClient) {
@@ -283,6 +285,30 @@ func TestWaitingCloseFollowsTheConfirms(t *testing.T) {
 			c.node.sync(outcome)
 
 			c.expect("1 "+confirm, "1 channel.close-ok")
+		})
+	}
+}
+
+func TestDeclaresAndBindsWaitForNoSync(t *testing.T) {
+	const publishes = 40
+	for m, answer := range map[wire.Method][]string{
+		&wire.QueueDeclare{Queue: "q"}:                       {"1 queue.declare-ok 0"},
+		&wire.QueueDeclare{Queue: "q", NoWait: true}:         nil,
+		&wire.ExchangeDeclare{Exchange: "x", Type: "direct"}: {"1 exchange.declare-ok"},
+		&wire.QueueBind{Queue: "q", Exchange: "x"}:           {"1 queue.bind-ok"},
+		&wire.ExchangeBind{Source: "x", Destination: "q"}:    {"1 exchange.bind-ok"},
+	} {
+		runWaiting(t, m.ID().String(), func(_ *testing.T, c *waitingClient) {
+			for range publishes {
+				c.Write(publishAnd(1, m))
+				c.expect(answer...)
+			}
+			c.Send(1, &wire.QueueDeclare{Queue: "q", Passive: true})
+			c.expect()
+
+			c.node.sync(nil)
+
+			c.expect(fmt.Sprint("1 queue.declare-ok ", publishes))
 		})
 	}
 }

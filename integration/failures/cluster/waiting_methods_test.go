@@ -59,25 +59,29 @@ func TestWaitingMethodsSurviveFailover(t *testing.T) {
 	}
 }
 
-// publishBeforeEachMethod uses a new channel, and counts a message once the method after it is answered.
+// publishBeforeEachMethod uses a new channel, and counts a message once a method that waits for it is answered.
 func publishBeforeEachMethod(conn *amqp.Connection, stored *atomic.Int64) error {
 	ch, err := conn.Channel()
 	if err != nil {
 		return err
 	}
 
-	declareExchange := func() error { return ch.ExchangeDeclarePassive("amq.direct", "direct", true, false, false, false, nil) }
-	declareQueue := func() error {
+	countMessages := func() error {
 		least := stored.Load() + 1
-		q, err := ch.QueueDeclare("jobs", true, false, false, false, nil)
+		q, err := ch.QueueDeclarePassive("jobs", true, false, false, false, nil)
 		if err == nil && int64(q.Messages) < least {
 			return fmt.Errorf("got %d messages in declare-ok, want at least %d", q.Messages, least)
 		}
 		return err
 	}
 
-	for _, method := range []func() error{declareExchange, declareQueue, ch.Close} {
-		if err := errors.Join(ch.Publish("", "jobs", false, false, amqp.Publishing{}), method()); err != nil {
+	declare := func() error { // does not wait for the publish
+		_, err := ch.QueueDeclare("jobs", true, false, false, false, nil)
+		return err
+	}
+
+	for _, method := range []func() error{countMessages, ch.Close} {
+		if err := errors.Join(ch.Publish("", "jobs", false, false, amqp.Publishing{}), declare(), method()); err != nil {
 			return err
 		}
 		stored.Add(1)
