@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
@@ -20,23 +21,96 @@ import (
 // v9: the generation is the member epoch in a group that uses the consumer protocol (KIP-848)
 // v10: topics by ID
 //
-// The response is sent after the offsets are persisted.
+// The response is sent after the offsets are persisted. Pipelined requests share a write; see commitQueue.
 
-func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
+// maxMergedOffsets is the number of offsets from which a write takes no further request.
+const maxMergedOffsets = 4096
+
+// offsetCommit is an OffsetCommit request that has no response yet.
+type offsetCommit struct {
+	req   *kmsg.OffsetCommitRequest
+	reply *reply
+
+	// These are set by check.
+	resp     *kmsg.OffsetCommitResponse
+	accepted []consumergroup.Offset
+	codes    []*int16 // error code fields of the accepted offsets
+}
+
+func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, r *reply) {
+	c.commits.add(c, &offsetCommit{req: req, reply: r})
+}
+
+// storeCommits checks and answers as many requests of a group as fit one write, and returns the rest. It runs beside
+// the reader of c.
+func storeCommits(c *conn, group string, commits []*offsetCommit) (rest []*offsetCommit) {
+	// The coordinator epoch is read before the membership checks. If the coordinator changes after a check, the write
+	// carries the old epoch and is fenced.
+	epoch, refused := c.coordinateGroup(kernel.OpRead, group)
+
+	merged := mergedOffsets{index: map[datagroup.Partition]int{}}
+	taken := 0
+	for ; taken < len(commits) && len(merged.list) < maxMergedOffsets; taken++ {
+		commits[taken].check(c, refused)
+		merged.add(commits[taken].accepted)
+	}
+
+	var err error
+	if len(merged.list) > 0 {
+		err = c.client.offsets.CommitOffsets(epoch, group, merged.list)
+	}
+	code := commitCode(err)
+	c.recordRefusedCommit(group, merged.list, code)
+
+	full, _ := errors.AsType[*consumergroup.FullError](err)
+	for _, commit := range commits[:taken] {
+		for i, o := range commit.accepted {
+			if full == nil || full.New[merged.index[partitionOfOffset(o)]] {
+				*commit.codes[i] = code
+			}
+		}
+		commit.reply.send(commit.resp)
+	}
+	return commits[taken:]
+}
+
+// mergedOffsets holds the offset that was added last for each partition.
+type mergedOffsets struct {
+	list  []consumergroup.Offset
+	index map[datagroup.Partition]int // in list
+}
+
+func (m *mergedOffsets) add(offsets []consumergroup.Offset) {
+	for _, o := range offsets {
+		p := partitionOfOffset(o)
+		if i, ok := m.index[p]; ok {
+			m.list[i] = o
+			continue
+		}
+		m.index[p] = len(m.list)
+		m.list = append(m.list, o)
+	}
+}
+
+func partitionOfOffset(o consumergroup.Offset) datagroup.Partition {
+	return datagroup.Partition{Topic: o.Topic, Index: o.Partition}
+}
+
+// check builds the response, and selects the offsets to store. refused is the error code of the whole group, or 0.
+func (commit *offsetCommit) check(c *conn, refused int16) {
+	req := commit.req
 	generation := req.Generation
 	if req.Version < 1 {
 		generation = -1
 	}
-	// The coordinator epoch is read before the membership check. If the coordinator changes after the check, the commit
-	// carries the old epoch and is fenced.
-	epoch, refused := c.coordinateGroup(kernel.OpRead, req.Group)
 	var notMember int16
 	if refused == 0 {
 		notMember = c.checkCommitter(req, generation)
 	}
 
-	var commits, notCommitted []consumergroup.Offset
-	var stored []*int16 // error code fields of the partitions in commits
+	var notCommitted []consumergroup.Offset
+	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
+	commit.resp = resp
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 
 	for i := range req.Topics {
@@ -64,30 +138,19 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 			case len(value(qp.Metadata)) > consumergroup.MaxOffsetMetadata:
 				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
-				commits = append(commits, consumergroup.Offset{
+				commit.accepted = append(commit.accepted, consumergroup.Offset{
 					Topic:       t.ID,
 					Partition:   qp.Partition,
 					Offset:      qp.Offset,
 					LeaderEpoch: qp.LeaderEpoch,
 					Metadata:    value(qp.Metadata),
 				})
-				stored = append(stored, &rp.ErrorCode)
+				commit.codes = append(commit.codes, &rp.ErrorCode)
 			}
 		}
 	}
 
 	c.recordRefusedCommit(req.Group, notCommitted, notMember)
-	if len(commits) == 0 {
-		return
-	}
-	err := c.client.offsets.CommitOffsets(epoch, req.Group, commits)
-	c.recordRefusedCommit(req.Group, commits, commitCode(err))
-	full, _ := errors.AsType[*consumergroup.FullError](err)
-	for i, p := range stored {
-		if full == nil || full.New[i] {
-			*p = commitCode(err)
-		}
-	}
 }
 
 // checkCommitter returns 0 if the member that a request names may commit offsets.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
@@ -59,12 +60,14 @@ type conn struct {
 	frames        frameReader
 	memory        requestMemory
 	pending       chan *reply
-	waiting       atomic.Int32 // requests awaiting a response; decremented by the writer
+	slots         *semaphore.Weighted // see slotsFor; released by the writer
+	waiting       atomic.Int32        // requests awaiting a response; decremented by the writer
 	auth          saslState
 	mechanism     string                    // of the login
 	client        *client                   // set once authenticated; safe for concurrent use
 	leaseDeadline atomic.Pointer[time.Time] // see awaitLease
 	produce       producer
+	commits       commitQueue
 	reads         readRouter
 	notice        deadFollowerNotice
 	throttle      quota.Throttle
@@ -107,11 +110,11 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 		end:      end,
 		drain:    drain,
 		finish:   finish,
-		pending: make(chan *reply,
-			maxPending),
-		log:     s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(),
-		started: time.Now(),
-		host:    remoteHost(nc),
+		pending:  make(chan *reply, pendingSlots),
+		slots:    semaphore.NewWeighted(pendingSlots),
+		log:      s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(),
+		started:  time.Now(),
+		host:     remoteHost(nc),
 	}
 	c.produce.init(c)
 	c.tap.Init(s.node.monitor.Tracer())
@@ -122,7 +125,11 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	abort := context.AfterFunc(ctx, func() { _ = nc.Close() }) // wakes reader and writer
 	defer abort()
 
-	w := &writer{conn: nc, traced: c, pending: c.pending, responded: func() { c.waiting.Add(-1) }}
+	w := &writer{conn: nc, traced: c, pending: c.pending}
+	w.responded = func(r *reply) {
+		c.waiting.Add(-1)
+		c.slots.Release(r.slots)
+	}
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -131,6 +138,7 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 		}
 	}()
 	err := c.read()
+	c.commits.wait() // a client may close without waiting for its last commits
 	close(c.pending)
 	if c.client == nil && (errors.Is(err, errStopping) || kernel.UnavailableOrUnknown(err)) {
 		// Reset the connection. franz-go takes an orderly close before its first response to mean that SASL is missing,
@@ -249,8 +257,8 @@ func (c *conn) deadline(d time.Duration) {
 // postponeLogin extends the login deadline by the time since begin, which the client has spent waiting for the broker.
 func (c *conn) postponeLogin(begin time.Time) { c.started = c.started.Add(time.Since(begin)) }
 
-// queue reserves the next position in the response order. It blocks while maxPending
-// responses are outstanding.
+// queue reserves the next position in the response order. It blocks while too many
+// responses are outstanding; see slotsFor.
 func (c *conn) queue(h header) (*reply, error) {
 	r := newReply(h.correlation)
 	r.key, r.version = h.key, h.version
@@ -259,13 +267,13 @@ func (c *conn) queue(h header) (*reply, error) {
 		r.unanswered = r.access.Unanswered()
 	}
 
-	c.waiting.Add(1)
-	select {
-	case c.pending <- r:
-		return r, nil
-	case <-c.ctx.Done():
+	r.slots = slotsFor(h)
+	if err := c.slots.Acquire(c.ctx, r.slots); err != nil {
 		return nil, context.Cause(c.ctx)
 	}
+	c.waiting.Add(1)
+	c.pending <- r // it has room for a reply in each slot
+	return r, nil
 }
 
 // handle runs the handler of one request. An error closes the connection.
@@ -300,6 +308,10 @@ func (c *conn) handle(frame []byte) error {
 		return err
 	}
 
+	if h.key != keyOffsetCommit || len(frame) > smallFrame {
+		c.commits.wait()
+	}
+
 	// Responses must leave in the order of the requests, but some handlers finish later.
 	r, err := c.queue(h)
 	if err != nil {
@@ -315,6 +327,7 @@ func (c *conn) handle(frame []byte) error {
 			return fmt.Errorf("wait for request memory: %w", err)
 		}
 		defer c.srv.decoded.Release(cost)
+		defer c.commits.wait() // a queued commit still uses the memory
 	}
 
 	req, err := decode(h, rest)

@@ -38,7 +38,7 @@ func table() map[int16]api {
 		1:  {4, 4, 18, async((*conn).handleFetch)},
 		2:  {0, 0, 10, direct((*conn).handleListOffsets)},
 		3:  {0, 0, 13, direct((*conn).handleMetadata)},
-		8:  {0, 0, 10, direct((*conn).handleOffsetCommit)},
+		8:  {0, 0, 10, async((*conn).handleOffsetCommit)},
 		9:  {0, 0, 10, direct((*conn).handleOffsetFetch)},
 		10: {0, 0, 6, direct((*conn).handleFindCoordinator)},
 		11: {0, 0, 9, async((*conn).handleJoinGroup)},

@@ -8,7 +8,7 @@
 //
 // A connection has a reader goroutine, which decodes requests and runs their handlers
 // in order, and a writer goroutine, which sends responses in the same order. Produce,
-// JoinGroup and SyncGroup complete asynchronously. Fetch runs on the writer, so that a
+// OffsetCommit, JoinGroup and SyncGroup complete asynchronously. Fetch runs on the writer, so that a
 // long poll does not block the reader. kmsg decodes requests and encodes responses,
 // except Fetch responses, whose records are copied only once between log and socket.
 package kafka

@@ -29,6 +29,8 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 		return false
 	}
 
+	c.commits.wait() // those that arrived while this node was the coordinator
+
 	timeout := 2 * leaderWaitTimeout
 	if key == keyJoinGroup || key == keySyncGroup {
 		timeout = idleTimeout // the coordinator enforces the rebalance timeout
@@ -73,7 +75,9 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 	r := newReply(h.correlation)
 	req, err := decode(h, rest)
 	if err == nil {
-		a.handle(&conn{srv: s, log: s.cfg.Log, ctx: ctx, drain: ctx, client: client, clientID: h.clientID, host: host}, req, r)
+		c := &conn{srv: s, log: s.cfg.Log, ctx: ctx, drain: ctx, client: client, clientID: h.clientID, host: host}
+		a.handle(c, req, r)
+		c.commits.wait()
 	}
 
 	s.decoded.Release(cost)

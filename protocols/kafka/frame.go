@@ -129,12 +129,14 @@ type header struct {
 	key, version int16
 	correlation  int32
 	clientID     string
+	frameSize    int // in bytes
 }
 
 // parseHeader parses a request header. In flexible versions rest starts with the
 // header's tagged fields; see skipTags.
 func parseHeader(frame []byte) (h header, rest []byte, err error) {
 	b := kbin.Reader{Src: frame}
+	h.frameSize = len(frame)
 	h.key = b.Int16()
 	h.version = b.Int16()
 	h.correlation = b.Int32()

@@ -17,6 +17,7 @@ import (
 type reply struct {
 	correlation  int32
 	key, version int16         // of the request
+	slots        int64         // see slotsFor
 	ready        chan struct{} // closed when one of the fields below is set
 
 	resp kmsg.Response // nil if no response is sent
@@ -64,11 +65,25 @@ const (
 	// maxPending is the number of requests per connection that may await a response.
 	// Further requests stay in the socket.
 	maxPending = 16
+	// requestSlots is the number of a connection's pendingSlots that such a request takes.
+	requestSlots = 16
+	pendingSlots = maxPending * requestSlots
+	// commitBytesPerSlot is the size of an OffsetCommit request that takes one slot.
+	commitBytesPerSlot = 512
 	// flushAt is the number of buffered response bytes that triggers a write.
 	flushAt = 64 << 10
 	// writeTimeout limits how long a client may read nothing of a response.
 	writeTimeout = time.Minute
 )
+
+// slotsFor returns the slots that a request takes until its response. A small commit takes fewer than other requests,
+// because clients do not batch commits, so only a long pipeline keeps up with a consumer that commits each record.
+func slotsFor(h header) int64 {
+	if h.key == keyOffsetCommit {
+		return min(1+int64(h.frameSize)/commitBytesPerSlot, requestSlots)
+	}
+	return requestSlots
+}
 
 // errClosedByReply is returned when a reply closes the connection.
 var errClosedByReply = errors.New("kafka: connection closed by the broker")
@@ -81,7 +96,7 @@ type writer struct {
 	traced  *conn
 	request header // of the current reply, without the client ID
 	// responded is called after each reply.
-	responded func()
+	responded func(*reply)
 }
 
 // run sends responses until pending is closed and drained, ctx is done or a write
@@ -96,7 +111,7 @@ func (w *writer) run(ctx context.Context) error {
 		if err := w.respond(ctx, r); err != nil {
 			return err
 		}
-		w.responded()
+		w.responded(r)
 	}
 }
 
