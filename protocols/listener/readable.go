@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trivium-mq/trivium/protocols/listener/tlsbuffer"
 )
 
 // HasInput reports whether the socket of nc has unread input or is closed. It does not see input
@@ -39,7 +41,12 @@ func CanAwaitInput(nc net.Conn) bool {
 //
 // It does not see input that is buffered above the socket, so the last Read of nc must
 // have ended with a timeout. The next Read reports any error. Only one call may be pending.
+// It frees the empty read buffers of TLS, so no Read may run during the call.
 func AfterInput(nc net.Conn, fn func()) {
+	if secure, ok := nc.(*tlsConn); ok {
+		tlsbuffer.Release(secure.Conn)
+	}
+
 	c := socketOf(nc)
 	if !c.watch(fn) {
 		go c.awaitInput(fn)

@@ -1,10 +1,14 @@
 package listener
 
 import (
+	"io"
 	"net"
+	"reflect"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/protocols/listener/tlsbuffer"
 )
 
 func connectedPair(t *testing.T, l *Listener) (client, server net.Conn) {
@@ -86,4 +90,25 @@ func TestAfterInputMissesNoInput(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestAfterInputFreesTheReadBufferOfTLS(t *testing.T) {
+	if !tlsbuffer.Enabled() {
+		t.Skip("the buffers are not freed with this version of Go")
+	}
+	const size = 30_000
+	a := newAuthority(t)
+	server, client := pair(t, listen(t, Options{TLS: a.tls(TLSOptions{})}), a.trust())
+	go func() { _, _ = client.Write(make([]byte, size)) }()
+	if _, err := io.CopyN(io.Discard, server, size); err != nil {
+		t.Fatal(err)
+	}
+
+	AfterInput(server, func() {})
+
+	buffer := reflect.ValueOf(server).Elem().FieldByName("rawInput").FieldByName("buf")
+	if buffer.Cap() != 0 {
+		t.Errorf("read buffer of an idle connection: got %d bytes, want 0", buffer.Cap())
+	}
+	echo(t, server, client)
 }

@@ -65,7 +65,7 @@ var allowedImports = []struct {
 		"kernel/rules/access/pattern",
 		"kernel/datagroup/datagrouppb",
 	}, adapterImports...)},
-	{"protocols/listener", nil},
+	{"protocols/listener", []string{"protocols/listener/tlsbuffer"}},
 	{"protocols/admin/definitions", []string{
 		"kernel",
 		"kernel/broker",
