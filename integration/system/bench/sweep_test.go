@@ -27,7 +27,11 @@ func BenchmarkSweep(b *testing.B) {
 			continue
 		}
 
-		args := strings.Fields(duration(2) + " --publishers 2 --consumers 2 " + row.args)
+		seconds := 2.0
+		if row.title == "1 MiB" {
+			seconds = 10 // a short run has only some hundred messages, so a single flush decides its rate
+		}
+		args := strings.Fields(duration(seconds) + " --publishers 2 --consumers 2 " + row.args)
 		alternate(len(pair), func(i int) {
 			recordLoad(b, row.title, pair[i].name, pair[i].run(b, "amqp-live", args...))
 			awaitIdleDisk(pair[i])

@@ -36,7 +36,7 @@ var parts = []part{
 	{name: "rates", minutes: 2.2, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
 	{name: "patterns", minutes: 2, benchmark: "Patterns", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "2ms"}},
 	{name: "memory", minutes: 0.8, benchmark: "PeakMemory"},
-	{name: "sizes", minutes: 3.5, benchmark: "Sweep", needs: []*need{rabbitMQ}},
+	{name: "sizes", minutes: 4.3, benchmark: "Sweep", needs: []*need{rabbitMQ}},
 	{
 		name:      "kafka",
 		minutes:   4.5,
@@ -101,6 +101,7 @@ var parts = []part{
 
 	{name: "distant", benchmark: "DistantNodes", needs: []*need{superuser, rabbitMQ}},
 	{name: "perftest", benchmark: "PerfTest", needs: []*need{rabbitMQ, perfTest}},
+	{name: "commits", benchmark: "Commits", args: []string{"-sync-delay", "2ms"}},
 	{name: "growth", benchmark: "Growth"},
 	{name: "six-nodes", benchmark: "SixNodes"},
 	{name: "idle-cluster", benchmark: "IdleCluster"},
