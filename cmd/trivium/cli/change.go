@@ -34,7 +34,7 @@ var changes = map[string]change{
 	"topic receive-mqtt":     {done: "Topic $1 $in now receives its MQTT topic"},
 	"topic delete-settled":   {done: "Deleted the settled records of topic $1 $in", count: countSettled},
 	"exchange create":        {done: "Created exchange $1 $in", existed: "Exchange $1 exists already $in"},
-	"exchange delete":        {done: "Deleted exchange $1 $in"},
+	"exchange delete":        {done: "Deleted exchange $1 $in", count: countExchange},
 	"binding create":         {done: "Bound $2 to exchange $1 $in"},
 	"binding delete":         {done: "Deleted a binding from exchange $1 to $2 $in"},
 	"group delete":           {done: "Deleted group $1 $in", count: countGroup},

@@ -89,6 +89,20 @@ func countQueue(c *client, at api.ObjectPath) (loss, error) {
 	return loss{preview.Messages, max(preview.LogMessages-preview.Messages, 0)}, err
 }
 
+// countExchange returns an error if the exchange may hold delayed messages, which a node counts only by tenant.
+func countExchange(c *client, at api.ObjectPath) (loss, error) {
+	var exchange, tenant json.RawMessage
+	if err := c.do(api.GetExchange.Call(at), &exchange); err != nil || rawField(exchange, "type") != "x-delayed-message" {
+		return loss{}, err
+	}
+
+	err := c.do(api.GetVHost.Call(api.TenantPath{VHost: at.VHost}), &tenant)
+	if err == nil && rawField(tenant, "messages_delayed") == int64(0) {
+		return loss{}, nil
+	}
+	return loss{}, errors.New("the exchange may hold some of the tenant's delayed messages")
+}
+
 func countRetained(c *client, at api.ObjectPath) (l loss, err error) {
 	reader := app{login: login{tenant: at.VHost}, format: "table"}
 	err = reader.eachRetained(c, at.Name, func(string, json.RawMessage) (bool, error) {

@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -10,11 +11,21 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
+// The API's names of connections, channels and protocols have spaces, as in RabbitMQ. Lists show each as one word, for awk
+// and xargs, and `connection close` takes both forms.
+var (
+	oneWord     = strings.NewReplacer(" -> ", "->", " (", "(", " ", "/")
+	spacedArrow = strings.NewReplacer(" -> ", " -> ", "->", " -> ")
+
+	// oneWordColumns has the titles of those columns, by the noun of the list.
+	oneWordColumns = map[string][]string{"connection": {"name", "protocol"}, "channel": {"name"}, "consumer": {"connection"}}
+)
+
 func (a *app) connectionCommand() *cobra.Command {
 	var reason string
 	closeCmd := a.verb("close NAME", "Close a client's connection", 1, 1, func(c *client, args []string) error {
 		return c.change(api.CloseConnection.Call(api.CloseConnectionRequest{
-			NamePath: api.NamePath{Name: args[0]},
+			NamePath: api.NamePath{Name: spacedArrow.Replace(args[0])},
 			Reason:   reason,
 		}))
 	})

@@ -94,6 +94,10 @@ func (s section) table(c *client, raw json.RawMessage) (*table, error) {
 
 // factText returns a field of an object for a person, or "" if it is not worth a line.
 func factText(object any, path string) string {
+	if key, isSetting := strings.CutPrefix(path, inForce); isSetting {
+		return settingText(object, key)
+	}
+
 	switch v := field(object, path).(type) {
 	case bool:
 		if v {

@@ -29,7 +29,8 @@ type listOptions struct {
 	columns   []column
 	sortField string // empty for the order of the API
 	noHeaders bool
-	onlyNames bool // columns has just the name
+	onlyNames bool     // columns has just the name
+	oneWord   []string // see oneWordColumns
 }
 
 // listCommand returns a command that prints the response to one request.
@@ -49,6 +50,10 @@ func (a *app) asList(columns []column, cmd *cobra.Command) *cobra.Command {
 	if i := slices.Index(columns, wideOnly); i >= 0 {
 		usual, all = columns[:i], slices.Concat(columns[:i], columns[i+1:])
 	}
+	if i := slices.Index(all, column{"reason", "reason"}); i >= 0 { // a sentence would shift the columns after it in awk
+		all = slices.Concat(all[:i], all[i+1:], all[i:i+1])
+	}
+
 	var titles []string
 	for _, c := range all {
 		titles = append(titles, c.title)
@@ -75,6 +80,7 @@ func (a *app) asList(columns []column, cmd *cobra.Command) *cobra.Command {
 		}
 
 		a.list.columns = map[string][]column{"table": usual, "wide": all, "name": {name}}[a.format]
+		a.list.oneWord = oneWordColumns[cmd.Parent().Name()]
 		a.list.onlyNames = a.format == "name"
 		if a.list.columns != nil {
 			a.format = "table"
@@ -95,6 +101,9 @@ func (a *app) printList(rows rawList) error {
 
 	var t table
 	for _, name := range distinctNames(rows, a.list.columns[0].field) {
+		if slices.Contains(a.list.oneWord, "name") {
+			name = oneWord.Replace(name)
+		}
 		t.add(name)
 	}
 	return t.write(a.out)

@@ -38,7 +38,7 @@ func (a *app) print(rows rawList, columns []column) error {
 		return a.printYAML(list)
 	}
 
-	var t table
+	t := table{oneWord: a.list.oneWord}
 	if !a.list.noHeaders {
 		t.addTitles(columns)
 	}

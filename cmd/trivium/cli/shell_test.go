@@ -131,3 +131,44 @@ func TestCompletionGivesUpOnASilentNode(t *testing.T) {
 		t.Errorf("got the names %q, want none", got)
 	}
 }
+
+func TestConnectionsAreListedAndClosedByOneWord(t *testing.T) {
+	const (
+		name   = "10.0.0.1:4 -> 10.0.0.2:5672"
+		word   = "10.0.0.1:4->10.0.0.2:5672"
+		answer = `[{"vhost":"/","name":"` + name + `","protocol":"AMQP 0-9-1"}]`
+	)
+	for line, want := range map[string]string{
+		"connection list":         word + "  AMQP/0-9-1",
+		"connection list -o name": word,
+		"connection list -o json": "AMQP 0-9-1",
+		"channel list":            word,
+		"queue list":              name,
+	} {
+		if _, got, err := run(t, http.StatusOK, answer, "", strings.Fields(line)...); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, error %v; want %q in it", line, got, err, want)
+		}
+	}
+
+	for _, given := range []string{name, word} {
+		got, _, err := run(t, http.StatusOK, "", "", "connection", "close", given)
+		if want := "%20-%3E%2010"; err != nil || !strings.Contains(got[0].path, ":4"+want) {
+			t.Errorf("connection close %s: got the requests %v, error %v; want one for %q", given, got, err, name)
+		}
+	}
+}
+
+func TestQueueDescriptionHasTheValueThatWins(t *testing.T) {
+	const queue = `{"arguments":{"x-message-ttl":60000,"x-max-length":5,"x-dead-letter-exchange":"own"},
+		"effective_policy_definition":{"message-ttl":2000,"max-length":9,"dead-letter-exchange":"other","expires":3000}}`
+	_, out, err := run(t, http.StatusOK, queue, "", "queue", "describe", "q")
+
+	got := strings.Join(strings.Fields(out), " ")
+	for _, want := range []string{
+		"Message TTL 2s (policy)", "Length limit 5 (argument)", "Dead-letter exchange own (argument)", "unused 3s (policy)",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("queue describe: got %q, error %v; want %q in it", got, err, want)
+		}
+	}
+}

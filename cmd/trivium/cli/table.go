@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 )
@@ -14,8 +15,9 @@ const emptyCell = "-"
 
 // table aligns rows of cells. Each row is one line, however long its cells are.
 type table struct {
-	indent string
-	lines  []string
+	indent  string
+	lines   []string
+	oneWord []string // see oneWordColumns
 }
 
 // add appends a row, and replaces the control characters in its cells.
@@ -46,6 +48,9 @@ func (t *table) addObjects(rows rawList, columns []column) error {
 
 		for i, c := range columns {
 			cells[i] = listCell(c.field, field(object, c.field))
+			if slices.Contains(t.oneWord, c.title) {
+				cells[i] = oneWord.Replace(cells[i])
+			}
 		}
 		t.add(cells...)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sys/unix"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
@@ -62,6 +63,23 @@ func TestDiscardingMessagesAsksOnlyAtATerminal(t *testing.T) {
 		got := atTerminal(t, c.line, c.answer)
 		if strings.Contains(got, "[y/N]") != c.asks || !strings.Contains(got, c.want) {
 			t.Errorf("%s, answered with %q: got %q, want %q (with a question: %t)", c.line, c.answer, got, c.want, c.asks)
+		}
+	}
+}
+
+func TestDeletingAnExchangeAsksIfMessagesAreDelayed(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	arguments := amqp.Table{"x-delayed-type": "fanout"}
+	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, arguments))
+	command(t, 0, "exchange create plain")
+	harness.PublishConfirmed(t, ch, "later", "", amqp.Publishing{Headers: amqp.Table{"x-delay": 3600000}})
+
+	for name, want := range map[string]string{"later": "nothing was changed", "plain": "Deleted exchange"} {
+		if got := atTerminal(t, "exchange delete "+name, "n"); !strings.Contains(got, want) {
+			t.Errorf("exchange delete %s, answered with n: got %q, want %q", name, got, want)
 		}
 	}
 }
