@@ -34,5 +34,5 @@ test-deploy: ## run the packages, image, Compose file and chart under systemd, P
 
 release: release-tools ## build, sign and publish the tagged commit and its images; the release workflow runs it
 	mkdir -p bin
-	sh $(RELEASE_DIR)/notes.sh "$$(git describe --tags --exact-match)" >bin/release-notes.md
+	sh $(RELEASE_DIR)/notes.sh "$${GORELEASER_CURRENT_TAG:-$$(git describe --tags --exact-match)}" >bin/release-notes.md
 	$(GORELEASER) --release-notes bin/release-notes.md

@@ -3,12 +3,16 @@ package deploy
 import (
 	"flag"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
 var dist = flag.String("dist", "", "directory with the output of make dist for this platform")
@@ -33,7 +37,7 @@ func oneFile(t *testing.T, pattern string) string {
 func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 	needDist(t)
 	checked := string(run(t, nil, "env", "--chdir", *dist, "sha256sum", "--check", "SHA256SUMS"))
-	for _, suffix := range []string{".tar.gz", ".sbom.json", ".deb", ".rpm"} {
+	for _, suffix := range []string{".tar.gz", ".sbom.json", ".deb", ".rpm", ".tgz"} {
 		if !strings.Contains(checked, suffix+": OK") {
 			t.Errorf("checked files: got\n%swant one that ends in %s", checked, suffix)
 		}
@@ -121,5 +125,19 @@ func TestChangelogHasNotesForTheChartsVersion(t *testing.T) {
 	if notes := run(t, nil, "sh", "cmd/trivium/deploy/release/notes.sh",
 		"v"+version+"-rc.1"); !strings.Contains(string(notes), "\n- ") {
 		t.Errorf("release notes of %s: got %q, want a list of changes", version, notes)
+	}
+}
+
+func TestPackagedChartNamesThePublishedImage(t *testing.T) {
+	slow.Skip(t)
+	program := helm(t, "")[0]
+	dir := t.TempDir()
+	harness.Must(t, os.CopyFS(dir+"/cmd/trivium/deploy", os.DirFS(deployDir)))
+	t.Chdir(dir)
+
+	run(t, nil, "sh", "cmd/trivium/deploy/release/chart.sh", "0.1.0-rc.1", "ghcr.io/owner/trivium")
+	got := run(t, nil, program, "template", "trivium", "bin/chart", "--kube-version", "1.31.0")
+	if want := `image: "ghcr.io/owner/trivium:0.1.0-rc.1"`; !strings.Contains(string(got), want) {
+		t.Errorf("manifests: got\n%s\nwant %s in them", got, want)
 	}
 }

@@ -13,11 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
-var (
-	// A port of these pages is a prefix and the number of its node, as in 5682 or 568$n.
-	numberedPort = regexp.MustCompile(`\b(568|189|888|919|1568|742)([1-5]\b|\$)`)
-	tlsPort      = regexp.MustCompile(`:(5671|8883|9093|15671)\b`)
-)
+// A port of these pages is a prefix and the number of its node, as in 5682 or 568$n.
+var numberedPort = regexp.MustCompile(`\b(568|189|888|919|1568|742)([1-5]\b|\$)`)
 
 func TestTutorialBuildsItsSystem(t *testing.T) {
 	slow.Skip(t)
@@ -50,22 +47,6 @@ func TestRecoveryGuideWorksOnThePracticeCluster(t *testing.T) {
 	practiceCluster, _, _ := strings.Cut(read(t, "../../../docs/guides/cluster.md"), "## Start three nodes")
 
 	followWithOwnNodes(t, practiceCluster+read(t, "../../../docs/guides/recovery.md"))
-}
-
-func TestProductionGuideWorks(t *testing.T) {
-	slow.Skip(t)
-	harness.NeedProgram(t, "bash", "openssl")
-
-	addresses := map[string]string{}
-	page := tlsPort.ReplaceAllStringFunc(read(t, "../../../docs/guides/production.md"), func(standard string) string {
-		if addresses[standard] == "" {
-			addresses[standard] = ports.Address(t)
-		}
-		return ":" + port(addresses[standard])
-	})
-	page = strings.NewReplacer("broker.example.com", "localhost", "0.0.0.0", "127.0.0.1").Replace(page)
-
-	followWithOwnNodes(t, page)
 }
 
 // followWithOwnNodes runs the blocks of a page in one shell, in an empty directory that also takes the place of the

@@ -1,4 +1,5 @@
 # Prometheus configuration for Trivium; see docs/guides/monitoring.md.
+# For a TLS listener, uncomment scheme and tls_config, and give targets the names in their certificates.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -9,6 +10,8 @@ rule_files:
 scrape_configs:
   # Node metrics. List every node. Without the login, those of tenants are left out.
   - job_name: trivium
+    #https scheme: https
+    #https tls_config: {ca_file: ca.pem}
     basic_auth:
       username: prometheus
       password_file: trivium-password
@@ -19,6 +22,8 @@ scrape_configs:
   # every node. The user needs the monitoring tag.
   - job_name: trivium-objects
     metrics_path: /metrics/per-object
+    #https scheme: https
+    #https tls_config: {ca_file: ca.pem}
     basic_auth:
       username: prometheus
       password_file: trivium-password

@@ -11,6 +11,7 @@ env:
 before:
   hooks:
     - sh cmd/trivium/deploy/release/licenses.sh bin/LICENSES-go.txt
+    - sh cmd/trivium/deploy/release/chart.sh {{ .Version }} {{ .Env.IMAGE }}
 
 snapshot:
   version_template: "{{ .Env.SNAPSHOT_VERSION }}"
@@ -38,7 +39,8 @@ builds:
     skip: '{{ not (contains .Env.PLATFORMS "darwin/arm64") }}'
 
 archives:
-  - wrap_in_directory: true
+  - id: program
+    wrap_in_directory: true
     files:
       - LICENSE
       - README.md
@@ -47,6 +49,12 @@ archives:
       - {src: bin/LICENSES-go.txt, strip_parent: true}
       - {src: protocols/admin/console/static/lib/LICENSES.txt, dst: console, strip_parent: true}
       - {src: cmd/trivium/deploy/monitoring/*, dst: monitoring}
+  - id: chart
+    meta: true
+    formats: [tgz]
+    name_template: "trivium-{{ .Version }}"
+    files:
+      - {src: bin/chart, dst: trivium}
 
 # The package version of v0.1.0-rc.1 is 0.1.0~rc.1, which sorts before 0.1.0.
 nfpms:
@@ -74,6 +82,9 @@ nfpms:
         dst: /etc/trivium/environment
         type: config|noreplace
         file_info: {mode: 0600}
+      - src: cmd/trivium/deploy/monitoring/*
+        dst: /usr/share/trivium/monitoring/
+        file_info: {mode: 0644}
       - src: LICENSE
         dst: /usr/share/doc/trivium/copyright
         file_info: {mode: 0644}
@@ -90,6 +101,7 @@ nfpms:
 
 sboms:
   - artifacts: archive
+    ids: [program]
     args: [$artifact, --output, spdx-json=$document]
     env: [SYFT_CHECK_FOR_APP_UPDATE=false]
 

@@ -3,7 +3,7 @@
 replicas: 3
 
 image:
-  # No image is published yet. Build one from cmd/trivium/deploy/docker/Dockerfile.
+  # The chart of a release names that release's image. Otherwise build one from cmd/trivium/deploy/docker/Dockerfile.
   repository: trivium
   # Defaults to the chart's appVersion.
   tag: ""
