@@ -261,3 +261,51 @@ func TestReplacementExistsFirstAndNothingPrunedGetsNewRights(t *testing.T) {
 		}
 	}
 }
+
+// collectingObjects is a file with an exchange log and a shovel that belong to USER and are named after it.
+const collectingObjects = `
+users: [{name: USER}]
+permissions: [{vhost: /, user: USER, configure: ".*", write: ".*", read: ".*"}]
+queues: [{vhost: /, name: out}]
+exchange_logs: [{vhost: /, exchange: amq.direct, topic: USER.log, user: USER}]
+parameters:
+- {vhost: /, component: shovel, name: USER, user: USER,
+   value: {src-uri: "amqp://", src-exchange: amq.direct, src-exchange-key: k, dest-uri: "amqp://", dest-queue: out}}`
+
+func TestNewShovelCollectsBeforeASparedOneStops(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, strings.ReplaceAll(collectingObjects, "USER", "ann"))
+	defer b.View.Watch(func(_, state *catalog.State, _ []catalog.Op) {
+		_, hasOldOwner := state.User("ann")
+		if _, collects := state.Topic("/", kernel.Plain, access.ShovelPrefix+"bob"); !hasOldOwner && !collects {
+			t.Errorf("revision %d: got neither the old owner nor the new queue, want one of them", state.Revision())
+		}
+	})()
+
+	applyText(t, b, strings.ReplaceAll(collectingObjects, "USER", "bob"), "users")
+}
+
+func TestRenamedShovelAndMovedLogCollectInEveryState(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, strings.ReplaceAll(collectingObjects, "USER", "ann"))
+
+	var author kernel.Owner
+	for i, state := range statesOfApply(t, b, strings.ReplaceAll(collectingObjects, "USER", "bob")) {
+		collects := false
+		for _, name := range []string{"ann", "bob"} {
+			state.BindingsTo("/", access.ShovelPrefix+name, false, func(v *catalog.Binding) {
+				collects = true
+				author = v.Author
+			})
+		}
+
+		l, _ := state.ExchangeLog("/", "amq.direct")
+		if logs := topology.ExchangeLogRights(access.NewDirectory(state, nil), l) != nil; !collects || !logs {
+			t.Errorf("after commit %d: got collects = %t and logs = %t, want both", i, collects, logs)
+		}
+	}
+
+	if want := kernel.NewOwner("bob"); author != want {
+		t.Errorf("author of the shovel's binding: got %v, want %v", author, want)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -18,8 +19,8 @@ import (
 // object before its replacement exists, or let it move messages that it never could. Such a pruned object is a
 // predecessor. If there is one, the order is:
 //
-//  1. Write the objects that the commit does not affect, and those that may replace a predecessor. A new route gets an
-//     owner without rights, so it only keeps its position.
+//  1. Write the objects that the commit does not affect, and those that may replace a predecessor. A new route or shovel
+//     gets an owner without rights, so it only keeps its position or collects.
 //  2. Delete the predecessors.
 //  3. Commit the rights. Routes and exchange logs lose what their owners may not move, so they change in that commit too.
 //  4. Write the affected objects.
@@ -61,7 +62,28 @@ func newReplacement(c *Changes, after *access.Directory) *replacement {
 			r.examine(&change)
 		}
 	}
+	r.findUnlistedShovels()
 	return r
+}
+
+// findUnlistedShovels lets new shovels also replace those that the commit may stop although they are not deleted. Pruning
+// spares a busy shovel for its backlog.
+func (r *replacement) findUnlistedShovels() {
+	hasNew := map[string]bool{} // by tenant
+	for _, s := range r.plan.shovels {
+		if r.creates(objectID{shovelKind, s.vhost, s.object.Name}) {
+			hasNew[s.vhost] = true
+		}
+	}
+
+	for tenant := range hasNew {
+		for _, old := range r.b.Shovels.List(tenant) {
+			if r.file.byID[objectID{shovelKind, tenant, old.Name}] == nil && !old.IsMove() && r.affects(old.Owner.User()) {
+				r.isNeeded = true
+				r.replaced[objectID{kind: shovelKind, vhost: tenant}] = true
+			}
+		}
+	}
 }
 
 // examine finds out whether the change of an object that has an owner must precede the commit.
@@ -124,10 +146,9 @@ func (r *replacement) declare(ctx context.Context, w *writer, d *declarations) {
 		return r.follows(b.object.author.Owner) && !r.replaced[objectID{bindingKind, b.vhost, b.object.Exchange}]
 	})
 	late.shovels = extract(&d.shovels, func(s inVHost[shovel.Spec]) bool {
-		isNew := r.creates(objectID{shovelKind, s.vhost, s.object.Name})
-		mayReplace := isNew && r.replaced[objectID{kind: shovelKind, vhost: s.vhost}]
 		_, refusal := r.b.Shovels.Preview(r.before, s.object)
-		return r.follows(s.object.Owner) && (!mayReplace || refusal != nil)
+		startsEarly := r.mayReplace(s.object) && s.object.Source.Remote() && refusal == nil // only then does its source collect
+		return r.follows(s.object.Owner) && !startsEarly
 	})
 	late.exchangeLogs = extract(&d.exchangeLogs, func(l inVHost[topology.ExchangeLogSpec]) bool {
 		return r.follows(l.object.Owner)
@@ -142,10 +163,37 @@ func (r *replacement) declare(ctx context.Context, w *writer, d *declarations) {
 	}
 
 	r.plan.declare(ctx, w, d)
+	r.prepare(ctx, w, &late)
 	r.delete(ctx, w, func(o *object) bool { return r.predecessors[o] })
 	r.access[0].Objects = late.updateTransfers
 	r.access[0].write(ctx, w, r.b)
 	r.plan.declare(ctx, w, &late)
+}
+
+// mayReplace reports whether a shovel is new, and its tenant has a shovel that is replaced.
+func (r *replacement) mayReplace(s shovel.Spec) bool {
+	return r.creates(objectID{shovelKind, s.Tenant, s.Name}) && r.replaced[objectID{kind: shovelKind, vhost: s.Tenant}]
+}
+
+// prepare creates the queues and topics without which the late shovels and exchange logs would miss messages.
+func (r *replacement) prepare(ctx context.Context, w *writer, late *declarations) {
+	for _, s := range late.shovels {
+		if _, refusal := r.b.Shovels.Preview(r.after, s.object); refusal == nil && r.mayReplace(s.object) {
+			w.commit(ctx, "shovel", s.object.Name, func() error { return r.b.Shovels.Reserve(ctx, s.object) })
+		}
+	}
+
+	for i, l := range late.exchangeLogs { // one at a time, because logs may share a topic
+		if _, exists := r.b.View.State().Topic(l.vhost, kernel.Plain, l.object.Topic.Name); exists {
+			continue
+		}
+
+		w.total++
+		declareAll(ctx, w, late.exchangeLogs[i:i+1], func(c *broker.Conn, l topology.ExchangeLogSpec) error {
+			_, err := c.CreateTopic(ctx, l.Topic)
+			return withObject("topic", l.Topic.Name, err)
+		})
+	}
 }
 
 // extract removes the selected elements from a list and returns them. It does not modify the list's array.
@@ -162,7 +210,7 @@ func extract[T any](list *[]T, selects func(T) bool) (selected []T) {
 	return selected
 }
 
-// updateTransfers puts those routes and exchange logs of d that exist and keep their topics.
+// updateTransfers puts those routes and exchange logs of d that exist. A route must keep its topic.
 func (d *declarations) updateTransfers(state *catalog.State, put func(tenant string, op catalog.Op)) {
 	for _, route := range d.routes {
 		if _, g := metacache.Lookup(state, route.object.Address()); g != nil && g.Route != nil {
@@ -173,8 +221,10 @@ func (d *declarations) updateTransfers(state *catalog.State, put func(tenant str
 	}
 
 	for _, l := range d.exchangeLogs {
-		if old, ok := state.ExchangeLog(l.vhost, l.object.Exchange); ok && old.Topic == l.object.Topic.Name {
+		topic, hasTopic := state.Topic(l.vhost, kernel.Plain, l.object.Topic.Name)
+		if old, ok := state.ExchangeLog(l.vhost, l.object.Exchange); ok && hasTopic && topic.Log {
 			next := *old
+			next.Topic = topic.Name
 			next.Owner = l.object.Owner
 			put(l.vhost, catalog.PutExchangeLog{Log: next})
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -46,6 +47,25 @@ func (s *Service) restoreQueue(ctx context.Context, spec *Spec) (failure error) 
 		return err
 	}
 	return failure
+}
+
+// Reserve creates a shovel with an owner who has no rights, so that it moves nothing until Put replaces it. An exchange or
+// an MQTT filter of this cluster feeds its queue meanwhile. The caller must be an operator. Errors: those of Put.
+func (s *Service) Reserve(ctx context.Context, spec Spec) error {
+	spec.Owner = access.Orphan(spec.Owner.User(), nil)
+	if _, err := s.Put(ctx, spec, false); err != nil {
+		return err
+	}
+
+	stored, ok := s.Get(spec.Tenant, spec.Name)
+	if !ok || !stored.Source.collectsHere() {
+		return nil
+	}
+	stored.Owner = kernel.Unrestricted // restrictedReader applies the rights of the final owner
+	if err := s.restoreQueue(ctx, stored); kernel.CodeOf(err) != kernel.CodeNotFound {
+		return err
+	}
+	return nil // a shovel waits for a missing exchange
 }
 
 // lacksBinding reports whether the queue of a shovel exists, and is not bound to its source exchange. That happens if
