@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -44,6 +46,17 @@ type blockedBudget struct {
 	mu   sync.Mutex
 	free int
 	held map[string]int // bytes by tenant
+
+	waiting *atomic.Int64 // alarm.Monitor.Waiting; may be nil
+}
+
+// add changes what a tenant holds by n bytes. The caller holds mu.
+func (b *blockedBudget) add(tenant string, n int) {
+	b.free -= n
+	b.held[tenant] += n
+	if b.waiting != nil {
+		b.waiting.Add(int64(n))
+	}
 }
 
 // reserve takes n bytes for a tenant, and reports whether it could.
@@ -54,8 +67,7 @@ func (b *blockedBudget) reserve(tenant string, n int) bool {
 	if n > b.free || b.held[tenant] > blockedShare*(b.free-n) {
 		return false
 	}
-	b.free -= n
-	b.held[tenant] += n
+	b.add(tenant, n)
 	return true
 }
 
@@ -63,8 +75,7 @@ func (b *blockedBudget) release(tenant string, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	b.free += n
-	b.held[tenant] -= n
+	b.add(tenant, -n)
 	if b.held[tenant] == 0 {
 		delete(b.held, tenant)
 	}
@@ -82,12 +93,19 @@ func (c *conn) awaitAlarmEnd(size int) bool {
 	if !c.reader.Oversized() {
 		memory += size // send has copied the publish
 	}
-	if !c.server.blocked.reserve(c.identity.Tenant, memory) {
+
+	budget := &c.server.blocked
+	reserved := budget.reserve(c.identity.Tenant, memory)
+	if !reserved && c.out.wouldAbandonJobs() {
+		budget = &c.server.blockedWorkers
+		reserved = budget.reserve(c.identity.Tenant, memory)
+	}
+	if !reserved {
 		c.warnLimit(errTooManyBlocked.Error(), "the connection is closed")
 		c.endBlocked(errTooManyBlocked)
 		return false
 	}
-	defer c.server.blocked.release(c.identity.Tenant, memory)
+	defer budget.release(c.identity.Tenant, memory)
 
 	err := c.block()
 	switch {
@@ -168,12 +186,14 @@ func (c *conn) setUnblock(cancel context.CancelFunc) {
 	c.unblock = cancel
 }
 
-// wakeBlocked ends the wait of a blocked publish, if there is one. It may be called from any goroutine.
+// wakeBlocked ends the wait of a blocked publish or a held status. It may be called from any goroutine.
 func (c *conn) wakeBlocked() {
 	c.alarms.Lock()
 	defer c.alarms.Unlock()
 	if c.unblock != nil {
 		c.unblock()
+	}
+	if c.unblock != nil || c.status.Load() != nil {
 		_ = c.net.SetReadDeadline(past) // fails only if it is closed already
 	}
 }
@@ -193,6 +213,16 @@ func (c *conn) endBlocked(reason error) {
 		return
 	}
 	c.end(wire.Success, "", reason)
+}
+
+// wouldAbandonJobs reports whether closing the connection would lose deliveries of a shared subscription; see abandon.
+func (s *sender) wouldAbandonJobs() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return slices.ContainsFunc(s.win.slots, func(e slot) bool {
+		return e.id != 0 && e.qos == 2 && !e.persisted && e.stage == sent && e.subscriber.usesWindow()
+	})
 }
 
 // putBackShared requeues the deliveries of shared subscriptions without counting them as failed, because their

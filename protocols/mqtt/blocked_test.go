@@ -24,6 +24,7 @@ func blockedPeer(t *testing.T, l Limits) (r *rig, p *peer, endAlarm func()) {
 	}
 	req := v5("a")
 	req.KeepAlive = 10
+	req.Will = &wire.Will{Topic: "status", Payload: []byte("offline"), Retain: true}
 	p, _ = r.connect(req)
 
 	return r, p, func() {
@@ -121,4 +122,42 @@ func TestOneTenantCannotUseUpTheBlockedBudget(t *testing.T) {
 	if !b.reserve("small", 10) {
 		t.Errorf("another tenant got a refusal with %d of 100 bytes free, want a tenth of the budget", b.free)
 	}
+}
+
+func TestLastQoS0StatusIsPublishedAfterTheAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, p, endAlarm := blockedPeer(t, Limits{})
+		for _, status := range []string{"starting", "online"} {
+			packet := publishPacket(wire.V5, 0, 0, "status", status)
+			packet[0] |= 1 // RETAIN
+			p.send(packet)
+		}
+		p.subscribe(wire.Filter{Name: "commands"})
+		synctest.Wait()
+
+		endAlarm()
+		synctest.Wait()
+
+		if got := r.node.messages(); len(got) != 1 || string(got[0].rec.Value) != "online" {
+			t.Errorf("publishes: got %+v, want only the last status", got)
+		}
+		p.quiet()
+	})
+}
+
+func TestWorkerWithQoS2JobsWaitsBeyondTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, p, endAlarm := blockedPeer(t, Limits{})
+		r.srv.blocked.reserve("fleet", r.srv.limits.BlockedTotal)
+		p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2})
+		synctest.Wait()
+		r.consumer("a", "$share/g/t").deliver(t, 0, false, rec("t", "job", "mq.qos", "2"))
+		p.wantPublish("job", 2, 1, false)
+
+		p.send(publishPacket(wire.V5, 1, 1, "results", "r"))
+		p.quiet()
+		endAlarm()
+
+		p.wantAck(wire.Puback, 1, wire.Success)
+	})
 }

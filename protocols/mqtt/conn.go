@@ -78,6 +78,8 @@ type conn struct {
 
 	readAfterTakeover int // bytes
 
+	status atomic.Pointer[heldStatus] // written only by the reader
+
 	resuming sync.Mutex         // held while resending in-flight messages
 	alarms   sync.Mutex         // serializes updates of noLeader, and guards unblock
 	unblock  context.CancelFunc // ends the wait of a blocked publish; nil without one
@@ -191,6 +193,10 @@ func (c *conn) read() error {
 	}
 	if c.taken.Load() {
 		return c.readRemaining()
+	}
+	if c.statusIsDue() {
+		c.publishStatus()
+		return nil
 	}
 
 	c.reading.Store(true)
@@ -366,6 +372,7 @@ func (c *conn) teardown() {
 	c.reader.Release() // other connections may be waiting for this memory
 	c.setUnfinished(false)
 	c.chargePublisher(0)
+	c.releaseStatus(errStatusObsolete)
 
 	takeover := c.watchTakeover()
 	if c.session != nil {

@@ -144,7 +144,7 @@ func (c *conn) readTimedOut() error {
 	}
 
 	c.setUnfinished(c.reader.Buffered() > 0)
-	if err := c.checkOpen(); err != nil || c.taken.Load() || c.reader.Buffered() > 0 || !canAwait {
+	if err := c.checkOpen(); err != nil || c.taken.Load() || c.statusIsDue() || c.reader.Buffered() > 0 || !canAwait {
 		return err
 	}
 

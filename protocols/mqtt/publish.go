@@ -55,6 +55,10 @@ func (c *conn) publish(first byte, body []byte) error {
 	}
 	in.finish(topic)
 
+	if m.Retain && topic == c.retainedWill && c.holdStatus(m.QoS, len(body)) {
+		return nil
+	}
+
 	if m.QoS == 0 {
 		switch _, err := c.send(topic, m, len(body), noToken); {
 		case err == nil:

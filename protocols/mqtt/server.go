@@ -147,6 +147,7 @@ type Server struct {
 	queued           *account.Pool  // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *account.Input // bytes of Limits.InTotal
 	blocked          blockedBudget  // bytes of Limits.BlockedTotal
+	blockedWorkers   blockedBudget  // an eighth more, for connections whose close would lose jobs
 	// keptPublishers is the budget for the publishers that idle connections keep. When it is used up, a connection
 	// creates a new publisher for each message.
 	keptPublishers   *account.Pool
@@ -165,6 +166,8 @@ func NewServer(c Config) *Server {
 	s.defaultTenant = cmp.Or(c.DefaultTenant, s.defaultTenant)
 	s.clientIDs = c.ClientIDs
 	s.closeOnDenial = c.CloseOnDenial
+	s.blocked.waiting = &c.Broker.Node.Alarms.Waiting
+	s.blockedWorkers.waiting = s.blocked.waiting
 	return s
 }
 
@@ -175,6 +178,7 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s.queued = &account.Pool{Limit: s.limits.OutTotal}
 	s.inbound = account.NewInput(s.limits.InTotal)
 	s.blocked = blockedBudget{free: s.limits.BlockedTotal, held: map[string]int{}}
+	s.blockedWorkers = blockedBudget{free: s.limits.BlockedTotal / 8, held: map[string]int{}}
 	s.keptPublishers = &account.Pool{Limit: s.limits.InTotal / 4}
 	s.keepPublisherFor = keepPublisherFor
 	return s

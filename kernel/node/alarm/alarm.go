@@ -57,6 +57,9 @@ func (s *Snapshot) Resources() string {
 
 // Monitor holds the alarm state of a node. It is safe for concurrent use.
 type Monitor struct {
+	// Waiting is the number of bytes that are freed only when the alarms end. They do not prolong a memory alarm.
+	Waiting atomic.Int64
+
 	log zerolog.Logger
 	// changed is signalled after each change; capacity 1.
 	changed chan struct{}

@@ -116,3 +116,18 @@ func TestDiskAlarmBlocksOnlyForLeaders(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitingPublishesDoNotProlongAMemoryAlarm(t *testing.T) {
+	monitor := NewMonitor(zerolog.Nop())
+	use := memoryUse{live: 700}
+	m := &MemoryGauge{limit: 1000, read: func() memoryUse { return use }, now: time.Now, collect: func() {}}
+	m.Check(monitor)
+
+	monitor.Waiting.Add(100)
+	use.live = 690
+	m.Check(monitor)
+
+	if monitor.Load().Memory.On {
+		t.Error("alarm with 590 of 1000 bytes in other use: got on, want off")
+	}
+}
