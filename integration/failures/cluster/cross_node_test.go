@@ -27,6 +27,21 @@ func TestEveryNodeIsTheSameBroker(t *testing.T) {
 	epochsEverywhere(t, c)
 }
 
+func TestDeclareWaitsForAnotherNodeToDeleteAnExclusiveQueue(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	old, next := openAMQP(t, c.Nodes[0], false), openAMQP(t, c.Nodes[1], false)
+	declare := func(ch *amqp.Channel) error {
+		_, err := ch.QueueDeclare("inbox", false, false, true, false, nil)
+		return err
+	}
+	harness.Must(t, declare(old.ch))
+	refusedWith(t, next, amqp.ResourceLocked, declare)
+
+	time.AfterFunc(50*time.Millisecond, func() { _ = old.conn.Close() })
+	harness.Must(t, declare(next.ch))
+}
+
 // refusedWith runs do on a new channel and expects the given error code.
 func refusedWith(t *testing.T, c *connection, code int, do func(*amqp.Channel) error) {
 	t.Helper()

@@ -79,10 +79,26 @@ func (c *Client) dropIfOrphaned(ctx context.Context, name string) error {
 	}
 
 	owner := t.Queue.Owner
-	if !state.ProcessEnded(owner.Process()) && !c.s.cfg.Closed(owner) {
-		return nil
+	if state.ProcessEnded(owner.Process()) || c.s.cfg.Closed(owner) {
+		return c.s.dropExclusive(ctx, orphan{c.tenant, owner, []string{name}})
 	}
-	return c.s.dropExclusive(ctx, orphan{c.tenant, owner, []string{name}})
+
+	if owner.Process() != c.s.cfg.Controller.Process() {
+		c.awaitRemoteCleanup(ctx, t)
+	}
+	return nil
+}
+
+// awaitRemoteCleanup gives another node the time to delete an exclusive queue. Only that node knows whether the owner is closed.
+func (c *Client) awaitRemoteCleanup(ctx context.Context, queue *kernel.Topic) {
+	ctx, cancel := context.WithTimeout(ctx, 2*cleanupRetry)
+	defer cancel()
+
+	for kernel.Sleep(ctx, cleanupRetry/20) {
+		if t, ok := c.s.view.State().Topic(queue.Tenant, kernel.Plain, queue.Name); !ok || t.ID != queue.ID {
+			return
+		}
+	}
 }
 
 // declare makes one attempt at DeclareQueue.
