@@ -216,7 +216,9 @@ func (c *caller) checkVHost(vhost string) error {
 
 // hasAccess reports whether the user has permissions in vhost.
 func (c *caller) hasAccess(vhost string) bool {
-	return c.s.topology.MayEnter(c.user.Identity(vhost)) == nil
+	err := c.s.topology.MayEnter(c.user.Identity(vhost))
+	c.noteUnanswered(err)
+	return err == nil
 }
 
 // visibleVHosts returns the sorted names of the virtual hosts whose objects the user may

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -10,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -79,8 +81,19 @@ func (c *caller) info() kernel.ConnectionInfo {
 func (c *caller) withConn(vhost string, fn func(*broker.Conn) error) error {
 	conn, err := c.connect(vhost)
 	if err != nil {
+		c.noteUnanswered(err)
 		return err
 	}
 	defer conn.Close()
-	return fn(conn)
+
+	err = fn(conn)
+	c.noteUnanswered(conn.UnansweredSince(0))
+	return err
+}
+
+// noteUnanswered fails a listing if err says that a permission could not be checked. It would otherwise look complete.
+func (c *caller) noteUnanswered(err error) {
+	if errors.Is(err, access.ErrUnanswered) {
+		c.MarkIncomplete(err)
+	}
 }

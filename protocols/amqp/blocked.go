@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
@@ -167,6 +168,9 @@ func (h *heldPublish) Try() (pause time.Duration, err error) {
 	}
 	err = ch.publish(h.pub, h.confirms, &h.method, &p, h.body)
 	c.rec.Trim()
+	if err == access.ErrUnanswered {
+		return flow.UnansweredPause, nil
+	}
 	if err == nil || err == flow.ErrBlocked {
 		return 0, err
 	}

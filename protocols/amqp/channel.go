@@ -2,13 +2,17 @@ package amqp
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // channel is an open AMQP channel. The reader goroutine owns all fields except those
@@ -274,7 +278,30 @@ func (ch *channel) execute(m wire.Method, payload []byte) error {
 			return ch.discard(wire.Frame{Type: wire.FrameMethod, Channel: ch.id, Payload: payload})
 		}
 	}
-	return ch.dispatch(m)
+	return ch.dispatchUntilAnswered(m)
+}
+
+// unansweredTimeout is how long a method waits for a permission. It is limited because acks wait behind the method.
+const unansweredTimeout = 30 * time.Second
+
+// dispatchUntilAnswered repeats a method whose permission cannot be checked, if closing the connection would end consumers.
+func (ch *channel) dispatchUntilAnswered(m wire.Method) error {
+	begin := time.Now()
+	for {
+		err := ch.dispatch(m)
+		e, ok := errors.AsType[*exception](err)
+		if !ok || !errors.Is(e.cause, access.ErrUnanswered) {
+			return err
+		}
+
+		mayWait := m.ID() != wire.IDTxCommit && ch.c.holdsDeliveries() && time.Since(begin) < unansweredTimeout
+		if !mayWait {
+			return err
+		}
+		if err := ch.c.in.Park(nil, flow.UnansweredPause); err != nil || ch.closing {
+			return err
+		}
+	}
 }
 
 // awaitPublishes waits until the channel's earlier publishes are stored. The kernel

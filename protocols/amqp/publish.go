@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
@@ -171,7 +172,7 @@ func (ct *content) complete(body []byte) error {
 		err = ch.publish(ch.pub, ch.confirms, &ct.method, &ct.props, body)
 	}
 
-	if err == flow.ErrBlocked {
+	if err == flow.ErrBlocked || err == access.ErrUnanswered {
 		h := ct.copyPublish(body)
 		h.reply = reply
 		ct.drop()
@@ -238,7 +239,8 @@ func (ct *content) abort(e *exception) error {
 
 // publish passes a complete message to the kernel. m, p and body may alias the read buffer; the kernel copies what it
 // keeps. pub and confirms are the values that the channel had when the message arrived, which can differ from the
-// current ones for a held publish. flow.ErrBlocked means that the publish had no effect and must be retried.
+// current ones for a held publish. flow.ErrBlocked and access.ErrUnanswered mean that the publish had no effect and must
+// be retried.
 func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPublish, p *wire.Properties, body []byte) error {
 	rec := &ch.c.rec
 	rec.Now = ch.c.in.Now
@@ -259,6 +261,11 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 			confirms.undo(seq)
 		}
 		return flow.ErrBlocked
+	case errors.Is(err, access.ErrUnanswered):
+		if confirms != nil {
+			confirms.undo(seq)
+		}
+		return access.ErrUnanswered
 	case err != nil:
 		if confirms == nil {
 			ch.c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{

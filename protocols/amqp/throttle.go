@@ -1,11 +1,13 @@
 package amqp
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
@@ -38,6 +40,9 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 	refusal := c.throttle.Refusal(p.To) // A refusal is reported now. It cannot wait for the body or for tx.commit.
 	if refusal == nil {
 		return true, nil
+	}
+	if ch.tx == nil && errors.Is(refusal, access.ErrUnanswered) {
+		return false, nil
 	}
 
 	if ch.confirms == nil && ch.tx == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
@@ -377,6 +378,8 @@ func (m *message) publish() (pause time.Duration, err error) {
 		return 0, flow.ErrBlocked
 	case errors.Is(err, kernel.ErrBusy):
 		return diskPause, nil
+	case errors.Is(err, access.ErrUnanswered):
+		return flow.UnansweredPause, nil
 	case err != nil:
 		m.refuse(err)
 	}

@@ -21,6 +21,8 @@ var (
 const (
 	// HeldOverhead is the estimated memory of a held publish beyond its size, in bytes.
 	HeldOverhead = 512
+	// UnansweredPause is the time between the attempts of a request whose permission cannot be checked.
+	UnansweredPause = time.Second
 	// parkTime is how often a waiting reader checks the alarms again.
 	parkTime = time.Second
 )
@@ -51,7 +53,8 @@ type GateConfig struct {
 	Flush func()
 }
 
-// Gate holds a connection's publishes, in order, during an alarm or until their turn under a rate quota.
+// Gate holds a connection's publishes, in order, during an alarm, until their turn under a rate quota, or until their
+// permission can be checked.
 //
 // Simply not reading would also stop the client's acks, which may be what clears the alarm. So the connection keeps
 // reading while the held publishes fit within Limit. Beyond Limit, the reader waits. If an alarm is on that the

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	amqp10 "github.com/Azure/go-amqp"
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	"github.com/eclipse/paho.mqtt.golang/packets"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -188,11 +189,6 @@ func TestUnansweredQuestionEndsARequestSoThatTheClientRetries(t *testing.T) {
 	defer conn.Close()
 	ch, err := conn.Channel()
 	harness.Must(t, err)
-	harness.Must(t, ch.Confirm(false))
-	confirm, err := ch.PublishWithDeferredConfirm("", "unknown-and-undeclared", false, false, amqp.Publishing{})
-	if err != nil || confirm.Wait() {
-		t.Errorf("publish that may create a queue: got an ack or the error %v, want a nack", err)
-	}
 	_, err = ch.Consume("unknown", "", false, false, false, false, nil)
 	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.InternalError {
 		t.Errorf("basic.consume: got %v, want the connection closed with 541", err)
@@ -216,4 +212,80 @@ func TestKafkaClientOutlastsAnUnansweredQuestion(t *testing.T) {
 	c := b.DialKafka(t, kgo.SASL(plain.Auth{User: "app", Pass: "p"}.AsMechanism()))
 
 	harness.Must(t, c.ProduceSync(t.Context(), &kgo.Record{Topic: "events"}).FirstErr())
+}
+
+func TestAMQPWorkerWaitsForAnUnansweredQuestion(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+
+	for name, request := range map[string]func(*testing.T, *amqp.Channel){
+		"publish": func(t *testing.T, ch *amqp.Channel) {
+			harness.Must(t, ch.Publish("amq.topic", "late", false, false, amqp.Publishing{}))
+		},
+		"confirmed publish": func(t *testing.T, ch *amqp.Channel) {
+			harness.Must(t, ch.Confirm(false))
+			harness.PublishConfirmed(t, ch, "amq.topic", "late", amqp.Publishing{})
+		},
+		"consume": func(t *testing.T, ch *amqp.Channel) {
+			_, err := ch.Consume("late", "", true, false, false, false, nil)
+			harness.Must(t, err)
+			harness.Must(t, ch.Publish("", "jobs", false, false, amqp.Publishing{}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b, admin := startFailingBackend(t, func(v url.Values) bool {
+				return v.Get("routing_key") == "late" || v.Get("name") == "late"
+			})
+			harness.Declare(t, admin, "jobs", "late")
+			harness.Declare(t, admin, "late")
+			conn, err := amqp.Dial("amqp://app:secret@" + b.AMQP)
+			harness.Must(t, err)
+			defer conn.Close()
+			ch, err := conn.Channel()
+			harness.Must(t, err)
+			jobs, err := ch.Consume("jobs", "", true, false, false, false, nil)
+			harness.Must(t, err)
+
+			request(t, ch)
+
+			if d := harness.Receive(t, jobs); d.DeliveryTag == 0 {
+				t.Error("the running consumer: got its end, want the message")
+			}
+		})
+	}
+}
+
+func TestAMQP10PublishWaitsForAnUnansweredQuestion(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b, admin := startFailingBackend(t, func(v url.Values) bool { return v.Get("routing_key") == "late" })
+	harness.Declare(t, admin, "jobs", "late")
+	_, session, err := b.OpenAMQP10(t, "app", "p")
+	harness.Must(t, err)
+	sender, err := session.NewSender(t.Context(), "", nil)
+	harness.Must(t, err)
+
+	m := amqp10.NewMessage([]byte("m"))
+	m.Properties = &amqp10.MessageProperties{To: new("/exchanges/amq.topic/late")}
+	harness.Must(t, sender.Send(t.Context(), m, nil))
+
+	if _, found, err := admin.Get("jobs", true); !found {
+		t.Errorf("basic.get: got nothing and %v, want the message", err)
+	}
+}
+
+func TestListingFailsRatherThanOmitWhatIsUnanswered(t *testing.T) {
+	t.Parallel()
+	_, args := harness.StartAuthService(t, func(path string, _ url.Values) string {
+		if path == "vhost" {
+			return "maintenance"
+		}
+		return "allow management"
+	})
+	b := harness.Start(t, append(args, "--auth-http-timeout", "1s", "--auth-http-tags", "management")...)
+
+	for _, path := range []string{"vhosts", "queues", "exchanges"} {
+		client(b.HTTP, "app", "p").Expect(t, 503, "GET", path, nil)
+	}
 }

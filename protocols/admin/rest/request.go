@@ -37,6 +37,15 @@ type Request struct {
 
 	entry            *auditEntry // nil unless the operation is audited
 	deadlinesRemoved bool
+
+	incomplete error // see MarkIncomplete
+}
+
+// MarkIncomplete makes a request that only reads fail with err, because its handler has had to omit a part of the response.
+func (q *Request) MarkIncomplete(err error) {
+	if q.Operation.IsRead() {
+		q.incomplete = err
+	}
 }
 
 // Context returns the request's context, which ends when the client disconnects.

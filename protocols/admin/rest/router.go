@@ -98,7 +98,7 @@ func NewRouter[C any](cfg Config[C]) *Router[C] {
 func Handle[C, Req, Resp any](router *Router[C], op api.Operation[Req, Resp], handler func(C, *Req) (Resp, error)) {
 	router.add(op.Declaration, func(c C, q *Request, request any) (func() error, error) {
 		response, err := handler(c, request.(*Req))
-		return func() error { return q.Respond(response) }, err
+		return func() error { return q.Respond(response) }, cmp.Or(q.incomplete, err)
 	})
 }
 
@@ -110,7 +110,7 @@ func HandleList[C, Req, Item any](
 ) {
 	router.add(op.Declaration, func(c C, q *Request, request any) (func() error, error) {
 		rows, err := handler(c, request.(*Req))
-		return func() error { return rows.Send(q) }, err
+		return func() error { return rows.Send(q) }, cmp.Or(q.incomplete, err)
 	})
 }
 
