@@ -25,6 +25,12 @@ func mixed(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 
+	// The queue is in the virtual host "/", which need not be the broker's default for MQTT.
+	if o.User == "" {
+		o.User, o.Password = "guest", "guest"
+	}
+	o.User = "/:" + o.User
+
 	var latency histogram
 	s := newReceivedSet(o.Publishers)
 	return publishMQTT(ctx, o, o.MQTTTarget, s, &latency, func(stop *completion) error {

@@ -128,6 +128,14 @@ func TestDefaultTenantAppliesToEachKindOfLogin(t *testing.T) {
 	c.expect("root", "21")
 }
 
+func TestMixedBenchmarkIgnoresTheDefaultTenant(t *testing.T) {
+	t.Parallel()
+	node := harness.Start(t, "--mqtt-default-tenant", "iot")
+
+	args := []string{"bench", "mixed", "--target", node.AMQP, "--mqtt-target", node.MQTT, "--messages", "10"}
+	harness.ExpectOutput(t, 0, args, "10 received")
+}
+
 // connectWithScram logs in with the client ID "scram".
 func connectWithScram(t *testing.T, address, user, password string) {
 	const method = "SCRAM-SHA-256"
