@@ -148,7 +148,7 @@ func (r Retention) Limits() map[string]int64 {
 // RetentionLimit is the value of RetentionMs or RetentionBytes that is in force for a topic.
 type RetentionLimit struct {
 	Value  int64
-	Source string // SourceDefault, SourceArgument, SourceSetting or SourcePolicy
+	Source string // one of the constants below
 	Policy string // the name of the policy or operator policy, for SourcePolicy
 }
 
@@ -158,6 +158,8 @@ const (
 	SourceArgument = "argument"
 	SourceSetting  = "setting"
 	SourcePolicy   = "policy"
+	// SourceInherited is a limit that a queue's argument or policy gave, and that the topic keeps although that has ended.
+	SourceInherited = "inherited"
 )
 
 // Topic is one named log of 1..n partitions. Values are immutable snapshots.

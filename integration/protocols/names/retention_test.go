@@ -111,7 +111,7 @@ func TestRedeclaredStreamTakesItsNewLimitUnlessAProducerCameBetween(t *testing.T
 	command(t, []string{"queue", "delete", queue})
 	harness.Must(t, full.produce(t, queue, "produced"))
 	harness.Must(t, full.declare(t, queue, amqp.Table{"x-queue-type": "stream", "x-max-age": "1s"}))
-	expectRetention(t, queue, time.Hour, "default", -1)
+	expectRetention(t, queue, time.Hour, "inherited", -1)
 }
 
 func TestOperatorPolicyGivesNoHistoryToTemporaryQueues(t *testing.T) {

@@ -143,6 +143,7 @@ async function whereTheRoutingKeyGoes(channel) {
   await screenshot("topic-settings-form");
   await button("Save").click();
   await page.getByText("retention: 1h").waitFor();
+  await page.getByText("1h setting").waitFor();
   await screenshot("topic-settings");
 }
 

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -54,10 +55,20 @@ func (l limitValues) as(age, size string) (list []kernel.Argument) {
 	return list
 }
 
+// asStreamKeys returns the limits as max-age and max-length-bytes, with a prefix.
+func (l limitValues) asStreamKeys(prefix string) []kernel.Argument {
+	list := l.as(prefix+"max-age", prefix+"max-length-bytes")
+	if l.has(ageLimit) {
+		list[0].Value = fmt.Sprintf("%ds", l[ageLimit]/1000)
+	}
+	return list
+}
+
 // retentionModel is the table "Retention" of docs/reference/topics.md, for a queue whose topic has no retention of its own.
 type retentionModel struct {
 	stream, durable                       bool
 	arguments, settings, policy, operator limitValues
+	streamPolicy, streamOperator          limitValues // max-age and max-length-bytes
 }
 
 func (m *retentionModel) inForce() (limits limitValues, withinBudget bool) {
@@ -67,6 +78,13 @@ func (m *retentionModel) inForce() (limits limitValues, withinBudget bool) {
 	for _, name := range []string{ageLimit, sizeLimit} {
 		if m.policy.has(name) && (!limits.has(name) || m.policy[name] < limits[name]) {
 			limits[name] = m.policy[name]
+		}
+	}
+
+	if m.stream {
+		maps.Copy(limits, m.streamPolicy)
+		if size, ok := m.streamOperator[sizeLimit]; ok {
+			limits[sizeLimit] = min(size, cmp.Or(m.streamPolicy[sizeLimit], noLimit))
 		}
 	}
 
@@ -120,6 +138,15 @@ func (w *retentionWalk) draw() limitValues {
 	return limits
 }
 
+// drawForStream returns values that max-age and max-length-bytes can express.
+func (w *retentionWalk) drawForStream() limitValues {
+	limits := w.draw()
+	if limits.has(ageLimit) {
+		limits[ageLimit] = max(limits[ageLimit], 1000)
+	}
+	return limits
+}
+
 // reported returns nil if the topic does not exist.
 func (w *retentionWalk) reported() limitValues {
 	topic, ok := w.c.Topic("q")
@@ -152,16 +179,32 @@ func (w *retentionWalk) declare() {
 		maps.DeleteFunc(w.arguments, func(_ string, value int64) bool { return value == 0 })
 	}
 	spec.Arguments = w.arguments.as("x-retention", "x-retention-bytes")
+	if w.stream {
+		preferred := w.drawForStream()
+		spec.Arguments = append(spec.Arguments, preferred.asStreamKeys("x-")...)
+		maps.Copy(w.arguments, preferred)
+	}
 	brokertest.DeclareQueue(w.t, w.c, spec)
 }
 
-func (w *retentionWalk) putPolicy(operator bool) limitValues {
-	limits := w.draw()
+// putPolicy sets a policy for all queues, and one for streams that adds their own keys.
+func (w *retentionWalk) putPolicy(operator bool) (limits, ofStreams limitValues) {
+	limits = w.draw()
 	p := brokertest.PolicyOf("p", "q", kernel.PolicyQueues, "queue-version", 2)
 	p.Operator = operator
 	p.Definition = append(p.Definition, limits.as("retention-age", "retention-bytes")...)
 	brokertest.PutPolicy(w.t, w.b, p)
-	return limits
+
+	ofStreams = w.drawForStream()
+	if operator {
+		delete(ofStreams, ageLimit) // max-age is no key of operator policies
+	}
+	p.Name = "streams"
+	p.ApplyTo = kernel.PolicyStreams
+	p.Priority = 1
+	p.Definition = append(ofStreams.asStreamKeys(""), p.Definition...)
+	brokertest.PutPolicy(w.t, w.b, p)
+	return limits, ofStreams
 }
 
 func (w *retentionWalk) configure() {
@@ -203,10 +246,10 @@ func (w *retentionWalk) step() (action string, rule func(after, before limitValu
 		w.hasQueue, w.unsettled = false, 0
 		return "delete", limitValues.keepsAllOf
 	case n < 14:
-		w.operator = w.putPolicy(true)
+		w.operator, w.streamOperator = w.putPolicy(true)
 		return "operator policy", nil
 	case n < 21:
-		w.policy = w.putPolicy(false)
+		w.policy, w.streamPolicy = w.putPolicy(false)
 		return "policy", nil
 	case n < 27:
 		w.configure()
@@ -256,12 +299,38 @@ func (w *retentionWalk) checkQueue() {
 		isSource := map[string]bool{
 			kernel.SourceSetting:  gives(w.settings),
 			kernel.SourceArgument: gives(w.arguments),
-			kernel.SourcePolicy:   gives(w.policy) || gives(w.operator),
+			kernel.SourcePolicy:   gives(w.policy) || gives(w.operator) || gives(w.streamPolicy) || gives(w.streamOperator),
 			kernel.SourceDefault:  gives(limitValues{ageLimit: dayMs, sizeLimit: 1 << 30}) || limit.Value < 0,
 		}
 		if !isSource[limit.Source] {
 			w.t.Fatalf("source of %s: got %+v, want one that has this value", name, limit)
 		}
+	}
+}
+
+// checkTopic checks what also holds without a queue, and for a topic that owns its retention.
+func (w *retentionWalk) checkTopic() {
+	got := w.reported()
+	for name, limit := range w.c.DescribeRetention(topicNamed(w.t, w.c, "q")) {
+		isDefault := slices.Contains([]int64{-1, dayMs, 7 * dayMs, 1 << 30}, limit.Value)
+		if limit.Source == kernel.SourceDefault && !isDefault {
+			w.t.Fatalf("source of %s: got %+v, want no default with this value", name, limit)
+		}
+		if w.isOwned && w.settings[ageLimit] > 0 && got[name] < w.settings[name] {
+			w.t.Fatalf("%s: got %d, want at least the topic's setting %d", name, got[name], w.settings[name])
+		}
+	}
+}
+
+func TestMaxAgeOfAPolicyOverrulesAnAgeOfZero(t *testing.T) {
+	w := &retentionWalk{t: t, fs: vfstest.NewMem()}
+	w.open()
+	brokertest.DeclareQueue(t, w.c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Stream})
+
+	brokertest.PutPolicy(t, w.b, brokertest.PolicyOf("p", "q", kernel.PolicyStreams, "retention-age", 0, "max-age", "1D"))
+
+	if got := w.reported()[ageLimit]; got != dayMs {
+		t.Errorf("age in milliseconds: got %d, want %d", got, dayMs)
 	}
 }
 
@@ -287,6 +356,9 @@ func TestRetentionFollowsThePrecedenceTable(t *testing.T) {
 				}
 				if !after.keepsAllOf(w.floor) {
 					t.Fatalf("retention after %s: got %v, want at least the topic's own %v", action, after, w.floor)
+				}
+				if after != nil {
+					w.checkTopic()
 				}
 				if w.hasQueue {
 					w.checkQueue()

@@ -58,7 +58,7 @@ func (v *View) DescribeRetention(t *kernel.Topic) map[string]kernel.RetentionLim
 		}
 
 		gives := func(other kernel.Retention) bool { return other.Limits()[name] == value }
-		isCreatedWithIt := t.Log && !t.Config.Has(name) && !t.Retention.Evictable && !gives(DefaultRetention(t))
+		isStored := !t.Retention.Evictable && !gives(DefaultRetention(t))
 		switch {
 		case t.Config.Has(name) && gives(t.Config.Override(r)):
 			return kernel.RetentionLimit{Value: t.Config.Int(name), Source: kernel.SourceSetting}
@@ -66,8 +66,10 @@ func (v *View) DescribeRetention(t *kernel.Topic) map[string]kernel.RetentionLim
 			return kernel.RetentionLimit{Value: value, Source: kernel.SourceArgument}
 		case setter != "":
 			return kernel.RetentionLimit{Value: value, Source: kernel.SourcePolicy, Policy: setter}
-		case isCreatedWithIt:
+		case isStored && t.Log && !t.Config.Has(name): // the topic was created with it
 			return kernel.RetentionLimit{Value: value, Source: kernel.SourceSetting}
+		case isStored && (t.QueueDeleted || t.KeepsHistory()) && !gives(kernel.RetainWeek):
+			return kernel.RetentionLimit{Value: value, Source: kernel.SourceInherited}
 		}
 		return kernel.RetentionLimit{Value: value, Source: kernel.SourceDefault}
 	}

@@ -60,7 +60,8 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 		}
 	}
 
-	if v, ok := e.value(queuesettings.RetentionBytes); ok && !own.Delete {
+	_, hasMaxAge := e.value(queuesettings.MaxAge) // StreamRetention then replaces an age of 0
+	if v, ok := e.value(queuesettings.RetentionBytes); ok && (!own.Delete || hasMaxAge) {
 		if n, _ := v.(int64); !bytes || own.Bytes == 0 || n < own.Bytes {
 			own.Bytes, own.Evictable = n, false
 		}
@@ -84,6 +85,7 @@ func (e Effective) StreamRetention(r kernel.Retention) kernel.Retention {
 		case queuesettings.MaxAge:
 			text, _ := a.Value.(string)
 			r.Age, _ = kernel.ParseAge(text)
+			r.Delete = false
 		case queuesettings.MaxLengthBytes:
 			n, _ := a.Value.(int64)
 			r.Bytes = max(n, 1) // 0 would mean unlimited

@@ -153,7 +153,7 @@ type Topic struct {
 	*TopicStats // nil while the state is down
 }
 
-// RetentionInForce has the limits of a topic's history, each with its source: default, argument, setting or policy.
+// RetentionInForce has a topic's limits, each with its source: default, argument, setting, policy or inherited.
 type RetentionInForce struct {
 	Retention      int64  `json:"retention_ms"` // -1 is unlimited; 0 deletes messages once they are acknowledged
 	AgeSource      string `json:"retention_ms_source"`

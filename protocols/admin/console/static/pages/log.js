@@ -22,7 +22,7 @@ import {
 } from "../components.js";
 import { openForm } from "../dialogs.js";
 import { filterID, logID } from "../flow/model.js";
-import { count, plural, rate, retention, sum } from "../format.js";
+import { bytes, count, plural, rate, retention, sum } from "../format.js";
 import { Allowed, useAllowed } from "../permissions.js";
 import { route } from "../state.js";
 import { PauseButton, delayedStat, deliveryFacts } from "./delivery.js";
@@ -251,7 +251,11 @@ function Settings({ log, queue }) {
             "Replicas",
             log.members.map((name) => (log.online.includes(name) ? name : `${name} (down)`)).join(", "),
           ],
-          ["Retention", retention(log)],
+          ["Retention", html`${retention(log)} <${Muted}>${log.retention_ms_source} ${log.retention_ms_policy}<//>`],
+          [
+            "Retention size",
+            html`${log.retention_bytes < 0 ? "Unlimited" : bytes(log.retention_bytes)} <${Muted}>${log.retention_bytes_source} ${log.retention_bytes_policy}<//>`,
+          ],
           ...(queue ? deliveryFacts(queue) : []),
           queue && ["Arguments", html`<${Pairs} of=${queue.arguments} />`],
           queue && ["Policy", queue.policy],
