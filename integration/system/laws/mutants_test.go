@@ -19,6 +19,7 @@ func TestDefaultSeedsCatchMutants(t *testing.T) {
 		"overflow-empties-queue",
 		"replayed-queue-keeps-bindings",
 		"shovel-edit-interrupts-feed",
+		"snapshot-settles-gap",
 		"stale-route",
 	}
 	binary := mutants.Broker(t, names...)

@@ -29,7 +29,8 @@ type step struct {
 // A plan is a list of steps for a new broker.
 type plan struct {
 	nodes  int
-	binary string // of the broker; empty selects the default
+	binary string   // of the broker; empty selects the default
+	args   []string // further arguments of each node
 	steps  []*step
 
 	// A busy plan has every feature, and its clients work while the steps are taken. A calm plan waits for rest after each
@@ -48,6 +49,9 @@ func (p plan) withoutAddition() plan {
 func (p plan) script() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# on a new broker of %d node(s)\n", p.nodes)
+	if len(p.args) > 0 {
+		fmt.Fprintf(&b, "# started with %s\n", strings.Join(p.args, " "))
+	}
 	for _, s := range p.steps {
 		fmt.Fprintf(&b, "%4d  %s", s.id, s.command)
 		if s.isAdded {
@@ -158,6 +162,10 @@ func busyPlan(seed uint64) plan {
 	g.drawFrom(urn, busyDraws)
 	g.drawFrom(g.urn(batches, func(feature) bool { return true }), batchDraws)
 	g.use(reconfigurations[(seed+seed/4)%uint64(len(reconfigurations))]) // in turn, also among the seeds with three nodes
+	if snapshotsEarly(seed) {
+		g.plan.args = []string{"--storage-flush-size", smallFlushSize}
+		g.use(restartFromSnapshot)
+	}
 	g.use(ending)
 	return g.plan
 }

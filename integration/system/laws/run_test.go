@@ -114,7 +114,7 @@ func newRun(t *testing.T, p plan, patience time.Duration) *run {
 }
 
 func (r *run) startCluster(nodes int) {
-	r.cluster = harness.StartCluster(r.t, harness.ClusterConfig{Nodes: nodes, Guest: true, Binary: r.plan.binary})
+	r.cluster = harness.StartCluster(r.t, harness.ClusterConfig{Nodes: nodes, Guest: true, Binary: r.plan.binary, Args: r.plan.args})
 	harness.Must(r.t, r.cluster.WaitHealthy(3*harness.Timeout))
 }
 
