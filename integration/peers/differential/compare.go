@@ -1,7 +1,8 @@
 // Package differential runs seeded random sequences of AMQP operations against
 // Trivium and RabbitMQ, and of Kafka requests against Trivium and Apache Kafka
 // (kafka_*.go), and compares what the clients see. Run it with
-// `make test-differential`; docs/internals/testing.md lists the settings.
+// `make test-differential`; docs/internals/testing.md lists the settings. The sequences
+// of crossing_test.go add MQTT, AMQP 1.0 and restarts.
 //
 // To cover a new feature, add a row to operations (operations.go) or to settings
 // (generator.go). An intended difference is excluded in exclusions.go and listed
