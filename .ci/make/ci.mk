@@ -22,7 +22,7 @@ test-ci: build clients ## the fast tests of the other packages, and a sample of 
 	$(GOTEST) -timeout 15m ./integration/failures/crash ./integration/system/ordinary
 	$(GOTEST) -timeout 15m ./integration/features/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
 	$(GOTEST) -timeout 15m ./integration/features/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)
-	$(GOTEST) -timeout 15m ./integration/failures/cluster -run $(call any_of,$(CI_CLUSTER_TESTS))
+	$(GOTEST) -p 1 -timeout 15m ./integration/failures/cluster/... -run $(call any_of,$(CI_CLUSTER_TESTS))
 	$(MAKE) test-follower PACKAGES='$(filter-out %/mixed,$(PROTOCOL_PACKAGES))' RUN=$(subst $$,$$$$,$(call any_of,$(CI_FOLLOWER_TESTS)))
 
 # The tests of each protocol, and of what connects them.
@@ -66,4 +66,4 @@ race-short: ## the part of `make race` that CI runs
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
 	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/mixed features/shovels features/routes)
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/failures/cluster -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -p 1 -timeout 30m ./integration/failures/cluster/... -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

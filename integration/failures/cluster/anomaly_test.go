@@ -8,6 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -16,124 +17,124 @@ import (
 
 // Repeated power loss on all nodes loses no confirmed message.
 func TestPowerLossOfAll(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
 	for range 3 {
-		a.inject(nemesis{"power loss of all", func(a *testCluster) { a.kill(a.nodes()...) }})
+		a.Inject(clustertest.Nemesis{Name: "power loss of all", Run: func(a *clustertest.Fixture) { a.Kill(a.Nodes()...) }})
 	}
-	a.verify()
+	a.Verify()
 }
 
 // TestCrashAndPartition: one node loses its power while another one cannot reach
 // the third; then that one comes back and the links change.
 func TestCrashAndPartition(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
 
 	for range 2 {
-		a.inject(nemesis{"power loss in a partition", func(a *testCluster) {
-			leader := a.leader()
-			lost := a.follower()
-			third := a.neither(leader, lost)
+		a.Inject(clustertest.Nemesis{Name: "power loss in a partition", Run: func(a *clustertest.Fixture) {
+			leader := a.Leader()
+			lost := a.Follower()
+			third := a.Neither(leader, lost)
 			lost.Kill()
-			a.c.Net.Both(leader.ID, third.ID, harness.Link{Cut: true})
-			a.hold(2 * time.Second)
-			a.must(lost.Run(), "start")
-			a.hold(2 * time.Second)
-			a.c.Net.Heal()
-			a.c.Net.Both(lost.ID, leader.ID, harness.Link{Cut: true})
-			a.hold(2 * time.Second)
-			a.c.Net.Heal()
+			a.Cluster.Net.Both(leader.ID, third.ID, harness.Link{Cut: true})
+			a.Hold(2 * time.Second)
+			a.Must(lost.Run(), "start")
+			a.Hold(2 * time.Second)
+			a.Cluster.Net.Heal()
+			a.Cluster.Net.Both(lost.ID, leader.ID, harness.Link{Cut: true})
+			a.Hold(2 * time.Second)
+			a.Cluster.Net.Heal()
 		}})
 	}
-	a.verify()
+	a.Verify()
 }
 
 // An isolated leader confirms nothing, so the followers have every confirmed message
 // when they restart without it.
 func TestLastReplicaStanding(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
 
-	a.inject(nemesis{"the last one standing falls", func(a *testCluster) {
-		leader := a.leader()
+	a.Inject(clustertest.Nemesis{Name: "the last one standing falls", Run: func(a *clustertest.Fixture) {
+		leader := a.Leader()
 		var others []*harness.Node
-		for _, n := range a.c.Nodes {
+		for _, n := range a.Cluster.Nodes {
 			if n != leader {
 				n.Kill()
 				others = append(others, n)
 			}
 		}
 
-		a.hold(3 * time.Second) // its lease ends
-		before := a.l.work.Counts().Confirmed
-		a.hold(2 * time.Second)
-		if now := a.l.work.Counts().Confirmed; now > before {
-			a.t.Errorf("leader confirmed %d messages without a quorum", now-before)
+		a.Hold(3 * time.Second) // its lease ends
+		before := a.Load.Work.Counts().Confirmed
+		a.Hold(2 * time.Second)
+		if now := a.Load.Work.Counts().Confirmed; now > before {
+			a.T.Errorf("leader confirmed %d messages without a quorum", now-before)
 		}
 
 		leader.Kill()
-		a.must(a.c.RunAll(others...), "start the followers")
-		a.l.waitProgress(recoveryTimeout)
-		a.must(leader.Run(), "start the leader")
+		a.Must(a.Cluster.RunAll(others...), "start the followers")
+		a.Load.WaitProgress(clustertest.RecoveryTimeout)
+		a.Must(leader.Run(), "start the leader")
 	}})
-	a.verify()
+	a.Verify()
 }
 
 // A leader is elected regardless of the order in which nodes start and crash.
 func TestLeaderIsElected(t *testing.T) {
-	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(14, 0))}
-	a.waitHealthy()
+	clustertest.RequireNemeses(t)
+	a := &clustertest.Fixture{T: t, Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), Rand: rand.New(rand.NewPCG(14, 0))}
+	a.WaitHealthy()
 	for range 5 {
-		for _, n := range a.c.Nodes {
+		for _, n := range a.Cluster.Nodes {
 			n.Kill()
 		}
-		order := slices.Clone(a.c.Nodes)
-		a.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-		a.must(a.c.RunAll(order[:2]...), "start two")
-		order[a.rng.IntN(2)].Kill()
-		a.must(order[2].Run(), "start the third")
+		order := slices.Clone(a.Cluster.Nodes)
+		a.Rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+		a.Must(a.Cluster.RunAll(order[:2]...), "start two")
+		order[a.Rand.IntN(2)].Kill()
+		a.Must(order[2].Run(), "start the third")
 		for _, n := range order[:2] {
 			n.Kill() // one of them again
-			a.must(n.Run(), "start again")
+			a.Must(n.Run(), "start again")
 		}
-		a.waitHealthy()
+		a.WaitHealthy()
 	}
 }
 
 // A completed declare or delete is immediately visible on every node.
 func TestDeclareIsSeenEverywhere(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
-	var conns []*connection
+	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
+	var conns []*clustertest.Connection
 	for _, n := range c.Nodes {
-		conn, err := dialAMQP(n)
+		conn, err := clustertest.DialAMQP(n)
 		harness.Must(t, err)
-		defer conn.close()
+		defer conn.Close()
 		conns = append(conns, conn)
 	}
 
 	for i := range 50 {
 		from := conns[i%3]
 		name := harness.Name("seen")
-		harness.Declare(t, from.ch, name, name)
+		harness.Declare(t, from.Channel, name, name)
 		for _, to := range conns {
-			_, err := to.ch.QueueDeclarePassive(name, true, false, false, false, nil)
+			_, err := to.Channel.QueueDeclarePassive(name, true, false, false, false, nil)
 			harness.Must(t, err)
 		}
 
-		harness.Must(t, conns[(i+1)%3].ch.Publish("amq.topic", name, true, false, amqp.Publishing{Body: []byte(name)}))
+		harness.Must(t, conns[(i+1)%3].Channel.Publish("amq.topic", name, true, false, amqp.Publishing{Body: []byte(name)}))
 		wait.For(t, "the message is there", func() bool {
-			d, ok, err := conns[(i+2)%3].ch.Get(name, true)
+			d, ok, err := conns[(i+2)%3].Channel.Get(name, true)
 			harness.Must(t, err)
 			return ok && string(d.Body) == name
 		})
 
-		if _, err := conns[(i+1)%3].ch.QueueDelete(name, false, false, false); err != nil {
+		if _, err := conns[(i+1)%3].Channel.QueueDelete(name, false, false, false); err != nil {
 			t.Fatal(err)
 		}
-		if q, err := from.ch.QueueDelete(name, false, false, false); err != nil || q != 0 {
+		if q, err := from.Channel.QueueDelete(name, false, false, false); err != nil || q != 0 {
 			t.Fatal(q, err)
 		}
 	}
@@ -141,44 +142,44 @@ func TestDeclareIsSeenEverywhere(t *testing.T) {
 
 // The delivery count is replicated, so the delivery limit holds across a failover.
 func TestPoisonAcrossNodes(t *testing.T) {
-	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(42, 0))}
-	a.waitHealthy()
-	conn, err := dialAMQP(a.c.Nodes[0])
+	clustertest.RequireNemeses(t)
+	a := &clustertest.Fixture{T: t, Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), Rand: rand.New(rand.NewPCG(42, 0))}
+	a.WaitHealthy()
+	conn, err := clustertest.DialAMQP(a.Cluster.Nodes[0])
 	harness.Must(t, err)
-	_, err = conn.ch.QueueDeclare("poison", true, false, false, false, amqp.Table{
+	_, err = conn.Channel.QueueDeclare("poison", true, false, false, false, amqp.Table{
 		"x-queue-type":              "quorum",
 		"x-delivery-limit":          6,
 		"x-dead-letter-exchange":    "",
 		"x-dead-letter-routing-key": "dead",
 	})
 	harness.Must(t, err)
-	harness.Declare(t, conn.ch, "dead")
-	harness.Must(t, conn.ch.Confirm(false))
-	harness.PublishConfirmed(t, conn.ch, "", "poison", amqp.Publishing{Body: []byte("bad"), DeliveryMode: amqp.Persistent})
-	conn.close()
+	harness.Declare(t, conn.Channel, "dead")
+	harness.Must(t, conn.Channel.Confirm(false))
+	harness.PublishConfirmed(t, conn.Channel, "", "poison", amqp.Publishing{Body: []byte("bad"), DeliveryMode: amqp.Persistent})
+	conn.Close()
 	given := 0
 	for round := range 3 {
-		given += a.requeue("poison", 2)
+		given += requeue(a, "poison", 2)
 		if round == 1 {
-			pause(t.Context(), 200*time.Millisecond) // requeues are batched for 10 ms before they are committed
-			leader := a.leader()
+			clustertest.Pause(t.Context(), 200*time.Millisecond) // requeues are batched for 10 ms before they are committed
+			leader := a.Leader()
 			leader.Kill()
-			a.must(leader.Run(), "start")
-			a.waitHealthy()
+			a.Must(leader.Run(), "start")
+			a.WaitHealthy()
 		}
 	}
 
-	given += a.requeue("poison", 10)
+	given += requeue(a, "poison", 10)
 	if given != 7 {
 		t.Errorf("delivered %d times, want 7", given)
 	}
 
-	conn, err = dialAMQP(a.follower())
+	conn, err = clustertest.DialAMQP(a.Follower())
 	harness.Must(t, err)
-	defer conn.close()
+	defer conn.Close()
 	wait.For(t, "the dead letter", func() bool {
-		d, ok, err := conn.ch.Get("dead", true)
+		d, ok, err := conn.Channel.Get("dead", true)
 		harness.Must(t, err)
 		return ok && string(d.Body) == "bad"
 	})
@@ -186,21 +187,21 @@ func TestPoisonAcrossNodes(t *testing.T) {
 
 // requeue gets and requeues a message up to n times and returns the number of
 // deliveries.
-func (a *testCluster) requeue(queue string, n int) (given int) {
-	a.t.Helper()
-	conn, err := dialAMQP(a.c.Nodes[a.rng.IntN(3)])
-	harness.Must(a.t, err)
-	defer conn.close()
+func requeue(a *clustertest.Fixture, queue string, n int) (given int) {
+	a.T.Helper()
+	conn, err := clustertest.DialAMQP(a.Cluster.Nodes[a.Rand.IntN(3)])
+	harness.Must(a.T, err)
+	defer conn.Close()
 
 	for ; given < n; given++ {
-		d, ok, err := conn.ch.Get(queue, false)
-		harness.Must(a.t, err)
+		d, ok, err := conn.Channel.Get(queue, false)
+		harness.Must(a.T, err)
 		if !ok {
 			return given
 		}
-		harness.Must(a.t, d.Reject(true))
-		_, err = conn.ch.QueueDeclarePassive(queue, true, false, false, false, nil) // wait for the requeue
-		harness.Must(a.t, err)
+		harness.Must(a.T, d.Reject(true))
+		_, err = conn.Channel.QueueDeclarePassive(queue, true, false, false, false, nil) // wait for the requeue
+		harness.Must(a.T, err)
 	}
 	return given
 }

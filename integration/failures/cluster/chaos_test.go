@@ -8,27 +8,28 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
 
 // TestProcesses: kills, pauses, restarts and a drain, each once.
 func TestProcesses(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 1)
-	for _, n := range processFaults {
-		a.inject(n)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 1)
+	for _, n := range clustertest.ProcessFaults {
+		a.Inject(n)
 	}
-	a.verify()
+	a.Verify()
 }
 
 // TestLinks: partitions of all kinds, slow and lossy links, each once.
 func TestLinks(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true}, 2)
-	for _, n := range networkFaults {
-		a.inject(n)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true}, 2)
+	for _, n := range clustertest.NetworkFaults {
+		a.Inject(n)
 	}
-	a.verify()
+	a.Verify()
 }
 
 // With smallFlushes the load writes segments every few seconds, and bulkRecords fill some that are never deleted.
@@ -39,41 +40,48 @@ const bulkRecords = 20
 
 // TestDisks injects each disk and clock fault once, and resets connections.
 func TestDisks(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true, Args: smallFlushes}, 3)
-	for _, n := range slices.Concat(diskFaults, unnoticedFaults) {
-		a.inject(n)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true, Args: smallFlushes}, 3)
+	for _, n := range slices.Concat(clustertest.DiskFaults, clustertest.UnnoticedFaults) {
+		a.Inject(n)
 	}
-	a.verify()
+	a.Verify()
 }
 
 // TestBits: the log and the segments of a node are damaged, under load.
 func TestBits(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 9)
-	produceBulk(t, a.c.Nodes, 0, 400) // enough for segments
-	for _, n := range corruptionFaults {
-		a.inject(n)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 9)
+	clustertest.ProduceBulk(t, a.Cluster.Nodes, 0, 400) // enough for segments
+	for _, n := range clustertest.CorruptionFaults {
+		a.Inject(n)
 	}
-	readBulk(t, a.leader(), 400)
-	a.verify()
+	clustertest.ReadBulk(t, a.Leader(), 400)
+	a.Verify()
 }
 
 // TestChaos injects random faults for TEST_CHAOS minutes, with a new cluster every
-// five. Every other fault, up to maxSplits, meets a split. In alternate rounds a kill discards unsynced writes.
+// five. Every other fault, up to MaxSplits, meets a split. In alternate rounds a kill discards unsynced writes.
 func TestChaos(t *testing.T) {
 	minutes, err := strconv.ParseFloat(os.Getenv("TEST_CHAOS"), 64)
 	if err != nil {
 		t.Skip("make chaos runs this")
 	}
-	s, left := seed(t), time.Duration(minutes*float64(time.Minute))
-	all := slices.Concat(processFaults, networkFaults, diskFaults, longFaults, corruptionFaults, unnoticedFaults)
+	s, left := clustertest.Seed(t), time.Duration(minutes*float64(time.Minute))
+	all := slices.Concat(
+		clustertest.ProcessFaults,
+		clustertest.NetworkFaults,
+		clustertest.DiskFaults,
+		clustertest.LongFaults,
+		clustertest.CorruptionFaults,
+		clustertest.UnnoticedFaults,
+	)
 	for round := uint64(0); left > 0; round++ {
 		length := min(left, 5*time.Minute)
 		left -= length
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TEST_SEED=%d", s+round)
-			a := newSplittingCluster(t, harness.ClusterConfig{
+			a := clustertest.NewSplittingCluster(t, harness.ClusterConfig{
 				Nodes:        3,
 				Network:      true,
 				Faults:       true,
@@ -81,20 +89,20 @@ func TestChaos(t *testing.T) {
 				Args:         smallFlushes,
 			}, s+round)
 
-			produceBulk(t, a.nodes(), 0, bulkRecords)
-			a.checksStatus = true
+			clustertest.ProduceBulk(t, a.Nodes(), 0, bulkRecords)
+			a.ChecksStatus = true
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
 			for i := 0; time.Now().Before(end) && !t.Failed(); i++ {
 				faults := all
-				if i%2 == 0 && a.splits < maxSplits {
-					faults = splitFaults
+				if i%2 == 0 && a.Splits < clustertest.MaxSplits {
+					faults = clustertest.SplitFaults
 				}
-				a.inject(faults[rng.IntN(len(faults))])
+				a.Inject(faults[rng.IntN(len(faults))])
 			}
 
-			a.verify()
-			readBulk(t, a.leader(), bulkRecords)
-			a.wantCleanStatus()
+			a.Verify()
+			clustertest.ReadBulk(t, a.Leader(), bulkRecords)
+			a.WantCleanStatus()
 		}) {
 			return
 		}

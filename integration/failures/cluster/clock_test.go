@@ -10,6 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -17,27 +18,27 @@ import (
 // Message TTLs are unaffected by one-hour clock steps on the leader, also across leader
 // transfers.
 func TestClockJumps(t *testing.T) {
-	requireNemeses(t)
-	a := &testCluster{
-		t:   t,
-		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
-		rng: rand.New(rand.NewPCG(11, 1)),
+	clustertest.RequireNemeses(t)
+	a := &clustertest.Fixture{
+		T:       t,
+		Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
+		Rand:    rand.New(rand.NewPCG(11, 1)),
 	}
 
-	a.waitHealthy()
-	c := openAMQP(t, a.leader(), true)
+	a.WaitHealthy()
+	c := clustertest.OpenAMQP(t, a.Leader(), true)
 	declare := func(queue string, ttl int) {
 		t.Helper()
-		_, err := c.ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-message-ttl": ttl})
+		_, err := c.Channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-message-ttl": ttl})
 		harness.Must(t, err)
 	}
 
 	declare("long", 600_000)
 	declare("short", 1000)
-	harness.Declare(t, c.ch, "own")
+	harness.Declare(t, c.Channel, "own")
 	count := func(queue string) int {
 		t.Helper()
-		q, err := c.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		q, err := c.Channel.QueueDeclarePassive(queue, true, false, false, false, nil)
 		harness.Must(t, err)
 		return q.Messages
 	}
@@ -45,9 +46,9 @@ func TestClockJumps(t *testing.T) {
 	kept := 0
 	expire := func(when string) {
 		t.Helper()
-		harness.PublishConfirmed(t, c.ch, "", "long", amqp.Publishing{DeliveryMode: amqp.Persistent})
-		harness.PublishConfirmed(t, c.ch, "", "own", amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "600000"})
-		harness.PublishConfirmed(t, c.ch, "", "short", amqp.Publishing{DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, c.Channel, "", "long", amqp.Publishing{DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, c.Channel, "", "own", amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "600000"})
+		harness.PublishConfirmed(t, c.Channel, "", "short", amqp.Publishing{DeliveryMode: amqp.Persistent})
 		kept++
 		wait.Equal(t, when+": messages with a 1s TTL expire", 0, func() int { return count("short") })
 		if long, own := count("long"), count("own"); long != kept || own != kept {
@@ -57,16 +58,16 @@ func TestClockJumps(t *testing.T) {
 
 	expire("before")
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
-		n := a.leader()
-		a.must(n.StepClock(step), "set the clock of node %d", n.ID)
+		n := a.Leader()
+		a.Must(n.StepClock(step), "set the clock of node %d", n.ID)
 		expire("at a node whose clock was set by " + step.String())
-		a.serveFrom(a.follower())
-		a.waitHealthy()
+		a.ServeFrom(a.Follower())
+		a.WaitHealthy()
 		expire("at another node")
-		a.serveFrom(n)
-		a.waitHealthy()
+		a.ServeFrom(n)
+		a.WaitHealthy()
 		expire("back at the node whose clock was set")
-		a.must(n.StepClock(0), "set the clock of node %d back", n.ID)
+		a.Must(n.StepClock(0), "set the clock of node %d back", n.ID)
 		expire("at a node whose clock was set back")
 	}
 }
@@ -79,7 +80,7 @@ type clockClient struct {
 
 func openClockClient(t *testing.T, n *harness.Node) clockClient {
 	t.Helper()
-	c := clockClient{t, openAMQP(t, n, true).ch}
+	c := clockClient{t, clustertest.OpenAMQP(t, n, true).Channel}
 	for queue, args := range map[string]amqp.Table{
 		"long":    {"x-message-ttl": 600_000},
 		"short":   {"x-message-ttl": 1000},
@@ -122,7 +123,7 @@ func (c clockClient) await(queue string, want int) {
 }
 
 func TestSingleNodeFollowsCorrectedClock(t *testing.T) {
-	requireNemeses(t)
+	clustertest.RequireNemeses(t)
 	for _, wrong := range []time.Duration{24 * time.Hour, -2 * time.Hour} {
 		t.Run(wrong.String(), func(t *testing.T) {
 			n := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true}).Nodes[0]
@@ -157,15 +158,15 @@ func TestSingleNodeFollowsCorrectedClock(t *testing.T) {
 }
 
 func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
-	requireNemeses(t)
-	a := &testCluster{
-		t:   t,
-		c:   harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
-		rng: rand.New(rand.NewPCG(11, 1)),
+	clustertest.RequireNemeses(t)
+	a := &clustertest.Fixture{
+		T:       t,
+		Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
+		Rand:    rand.New(rand.NewPCG(11, 1)),
 	}
 
-	a.waitHealthy()
-	leader, follower := a.leader(), a.follower()
+	a.WaitHealthy()
+	leader, follower := a.Leader(), a.Follower()
 	c := openClockClient(t, follower)
 	listsClock := func() bool {
 		return strings.Contains(leader.API().Must(t, http.MethodGet, "problems", nil), `"clock"`)
@@ -173,7 +174,7 @@ func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
 	awaitProblem := func(text string) {
 		t.Helper()
 		wait.Equal(t, "a clock in the list of problems", true, listsClock)
-		for _, n := range a.c.Nodes {
+		for _, n := range a.Cluster.Nodes {
 			wait.For(t, "the status says: "+text, func() bool {
 				var status struct {
 					Problems []string `json:"clock_problems"`

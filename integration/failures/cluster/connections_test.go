@@ -4,28 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
-
-// dialRaw connects to an address, for a time.
-func dialRaw(t *testing.T, addr string, hello string) net.Conn {
-	t.Helper()
-	c, err := net.DialTimeout("tcp", addr, harness.Timeout)
-	harness.Must(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-	harness.Must(t, c.SetDeadline(time.Now().Add(2*harness.Timeout)))
-	_, err = io.WriteString(c, hello)
-	harness.Must(t, err)
-	return c
-}
 
 // connectPacket is MQTT 5's CONNECT of a client.
 func connectPacket(id string) string {
@@ -49,7 +37,7 @@ func TestDisconnectReasonIsDelivered(t *testing.T) {
 	for round := range 10 {
 		for _, n := range c.Nodes {
 			id := fmt.Sprintf("twice-%d-%d", n.ID, round)
-			first := dialRaw(t, n.MQTT, connectPacket(id))
+			first := clustertest.DialRaw(t, n.MQTT, connectPacket(id))
 
 			_, err := io.ReadFull(first, make([]byte, 4))
 			harness.Must(t, err)
@@ -63,7 +51,7 @@ func TestDisconnectReasonIsDelivered(t *testing.T) {
 				}
 			}()
 
-			second := dialRaw(t, n.MQTT, connectPacket(id))
+			second := clustertest.DialRaw(t, n.MQTT, connectPacket(id))
 			said, err := io.ReadAll(first)
 			if !strings.Contains(string(said), "session taken over") {
 				t.Errorf("node %d: last bytes = %q, %v; want a session takeover DISCONNECT",
@@ -84,7 +72,7 @@ func TestTerminatedConnectionsAreClosed(t *testing.T) {
 		for _, addr := range []string{n.AMQP, n.MQTT, n.Kafka} {
 			t.Run(addr, func(t *testing.T) {
 				t.Parallel()
-				conn := dialRaw(t, addr, strings.Repeat("\xff", 100))
+				conn := clustertest.DialRaw(t, addr, strings.Repeat("\xff", 100))
 
 				_, err := io.Copy(io.Discard, conn)
 				if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -93,7 +81,7 @@ func TestTerminatedConnectionsAreClosed(t *testing.T) {
 
 				// Writing to a closed socket causes a reset.
 				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
-				for err = nil; err == nil; pause(t.Context(), 50*time.Millisecond) {
+				for err = nil; err == nil; clustertest.Pause(t.Context(), 50*time.Millisecond) {
 					_, err = conn.Write([]byte{0})
 				}
 				if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -114,19 +102,19 @@ func TestListenersOff(t *testing.T) {
 	quiet.MQTT = "off"
 	quiet.Kafka = "off"
 	harness.Must(t, quiet.Run())
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
 	harness.Must(t, quiet.Lead())
 	for _, client := range []struct{ addr, hello string }{
 		{edge.AMQP, "AMQP\x00\x00\x09\x01"},
 		{edge.MQTT, connectPacket("one")},
 		{edge.Kafka, "\x00\x00\x00\x0a\x00\x12\x00\x00\x00\x00\x00\x01\xff\xff"}, // ApiVersions
 	} {
-		if _, err := io.ReadFull(dialRaw(t, client.addr, client.hello), make([]byte, 4)); err != nil {
+		if _, err := io.ReadFull(clustertest.DialRaw(t, client.addr, client.hello), make([]byte, 4)); err != nil {
 			t.Errorf("no response to handshake %q: %v", client.hello, err)
 		}
 	}
 
-	if leader, err := c.Leader(recoveryTimeout); err != nil || leader != quiet {
+	if leader, err := c.Leader(clustertest.RecoveryTimeout); err != nil || leader != quiet {
 		t.Errorf("node without listeners is not the leader: %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -17,7 +18,7 @@ import (
 // Exclusivity, prefetch, MQTT client IDs and leader epochs apply across all nodes.
 func TestEveryNodeIsTheSameBroker(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
 	for i, n := range c.Nodes {
 		other := c.Nodes[(i+1)%3]
 		exclusiveElsewhere(t, n, other)
@@ -29,25 +30,25 @@ func TestEveryNodeIsTheSameBroker(t *testing.T) {
 
 func TestDeclareWaitsForAnotherNodeToDeleteAnExclusiveQueue(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
-	old, next := openAMQP(t, c.Nodes[0], false), openAMQP(t, c.Nodes[1], false)
+	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
+	old, next := clustertest.OpenAMQP(t, c.Nodes[0], false), clustertest.OpenAMQP(t, c.Nodes[1], false)
 	declare := func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare("inbox", false, false, true, false, nil)
 		return err
 	}
-	harness.Must(t, declare(old.ch))
+	harness.Must(t, declare(old.Channel))
 	refusedWith(t, next, amqp.ResourceLocked, declare)
 
-	time.AfterFunc(50*time.Millisecond, func() { _ = old.conn.Close() })
-	harness.Must(t, declare(next.ch))
+	time.AfterFunc(50*time.Millisecond, func() { _ = old.Conn.Close() })
+	harness.Must(t, declare(next.Channel))
 }
 
 // refusedWith runs do on a new channel and expects the given error code.
-func refusedWith(t *testing.T, c *connection, code int, do func(*amqp.Channel) error) {
+func refusedWith(t *testing.T, c *clustertest.Connection, code int, do func(*amqp.Channel) error) {
 	t.Helper()
-	ch, err := c.conn.Channel()
+	ch, err := c.Conn.Channel()
 	harness.Must(t, err)
-	if err := do(ch); !answered(err, code) {
+	if err := do(ch); !clustertest.Answered(err, code) {
 		t.Errorf("%v, want %d", err, code)
 	}
 }
@@ -55,9 +56,9 @@ func refusedWith(t *testing.T, c *connection, code int, do func(*amqp.Channel) e
 // exclusiveElsewhere checks exclusive queues and consumers from another node.
 func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
-	mine, theirs := openAMQP(t, n, false), openAMQP(t, elsewhere, true)
+	mine, theirs := clustertest.OpenAMQP(t, n, false), clustertest.OpenAMQP(t, elsewhere, true)
 
-	q, err := mine.ch.QueueDeclare("", false, false, true, false, nil)
+	q, err := mine.Channel.QueueDeclare("", false, false, true, false, nil)
 	harness.Must(t, err)
 	refusedWith(t, theirs, amqp.ResourceLocked, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclarePassive(q.Name, false, false, true, false, nil)
@@ -68,14 +69,14 @@ func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 		return err
 	})
 
-	harness.PublishConfirmed(t, theirs.ch, "", q.Name, amqp.Publishing{Body: []byte("an answer")})
-	if d, ok, err := mine.ch.Get(q.Name, true); err != nil || !ok || string(d.Body) != "an answer" {
+	harness.PublishConfirmed(t, theirs.Channel, "", q.Name, amqp.Publishing{Body: []byte("an answer")})
+	if d, ok, err := mine.Channel.Get(q.Name, true); err != nil || !ok || string(d.Body) != "an answer" {
 		t.Errorf("node %d: basic.get = %q, %v, %v; want the published message", n.ID, d.Body, ok, err)
 	}
 
 	alone := harness.Name("alone")
-	harness.Declare(t, mine.ch, alone)
-	_, err = mine.ch.Consume(alone, "", false, true, false, false, nil)
+	harness.Declare(t, mine.Channel, alone)
+	_, err = mine.Channel.Consume(alone, "", false, true, false, false, nil)
 	harness.Must(t, err)
 	refusedWith(t, theirs, amqp.AccessRefused, func(ch *amqp.Channel) error {
 		_, err := ch.Consume(alone, "", false, false, false, false, nil)
@@ -87,12 +88,12 @@ func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
 	queue := harness.Name("prefetch")
-	p := openAMQP(t, n, true)
-	harness.Declare(t, p.ch, queue)
+	p := clustertest.OpenAMQP(t, n, true)
+	harness.Declare(t, p.Channel, queue)
 	ready := func(want int) {
 		t.Helper()
 		wait.Equal(t, fmt.Sprint(want, " messages are ready"), want, func() int {
-			q, err := p.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+			q, err := p.Channel.QueueDeclarePassive(queue, true, false, false, false, nil)
 			harness.Must(t, err)
 			return q.Messages
 		})
@@ -100,16 +101,16 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 
 	consumer := func(n *harness.Node, prefetch int) <-chan amqp.Delivery {
 		t.Helper()
-		c := openAMQP(t, n, false)
-		harness.Must(t, c.ch.Qos(prefetch, 0, false))
-		ds, err := c.ch.Consume(queue, "", false, false, false, false, nil)
+		c := clustertest.OpenAMQP(t, n, false)
+		harness.Must(t, c.Channel.Qos(prefetch, 0, false))
+		ds, err := c.Channel.Consume(queue, "", false, false, false, false, nil)
 		harness.Must(t, err)
 		return ds
 	}
 
 	three, two := consumer(n, 3), consumer(elsewhere, 2)
 	for range 20 {
-		harness.PublishConfirmed(t, p.ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, p.Channel, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent})
 	}
 	ready(15)
 	var held amqp.Delivery
@@ -132,32 +133,32 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 func takeoverElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
 	id, said := harness.Name("client"), make(chan byte, 1)
-	first, _, err := dialMQTT(t.Context(), n, id, func(c *paho.ClientConfig) {
+	first, _, err := clustertest.DialMQTT(t.Context(), n, id, func(c *paho.ClientConfig) {
 		c.OnServerDisconnect = func(d *paho.Disconnect) { said <- d.ReasonCode }
 	})
 	harness.Must(t, err)
-	defer leave(first)
+	defer clustertest.Leave(first)
 	came := make(chan string, 10)
-	second, _, err := dialMQTT(t.Context(), elsewhere, id, func(c *paho.ClientConfig) {
+	second, _, err := clustertest.DialMQTT(t.Context(), elsewhere, id, func(c *paho.ClientConfig) {
 		c.OnPublishReceived = []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
 			came <- string(p.Packet.Payload)
 			return true, nil
 		}}
 	})
 	harness.Must(t, err)
-	defer leave(second)
+	defer clustertest.Leave(second)
 
 	if code := harness.Receive(t, said); code != 0x8e { // session taken over
 		t.Errorf("node %d: DISCONNECT 0x%02x", n.ID, code)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), clustertest.RecoveryTimeout)
 	defer cancel()
 	_, err = second.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: id, QoS: 0}}})
 	harness.Must(t, err)
-	p, _, err := dialMQTT(ctx, n, id+"-publisher", nil)
+	p, _, err := clustertest.DialMQTT(ctx, n, id+"-publisher", nil)
 	harness.Must(t, err)
-	defer leave(p)
+	defer clustertest.Leave(p)
 	_, err = p.Publish(ctx, &paho.Publish{Topic: id, QoS: 1, Payload: []byte("to all")})
 	harness.Must(t, err)
 
@@ -171,7 +172,7 @@ func takeoverElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	const topic = "epochs"
-	k, err := kafkaClient(c.Nodes)
+	k, err := clustertest.KafkaClient(c.Nodes)
 	harness.Must(t, err)
 	defer k.Close()
 	_, err = kadm.NewClient(k).CreateTopic(t.Context(), 1, 1, nil, topic)
@@ -179,9 +180,11 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 	waitEpoch := func(last int32) (leader, epoch int32) {
 		t.Helper()
 		for i, n := range c.Nodes {
-			one, err := kafkaClient([]*harness.Node{n})
+			one, err := clustertest.KafkaClient([]*harness.Node{n})
 			harness.Must(t, err)
-			wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node %d tells a leader of a later epoch than %d", n.ID, last),
+			wait.For(
+				wait.Within(t, clustertest.RecoveryTimeout),
+				fmt.Sprintf("node %d tells a leader of a later epoch than %d", n.ID, last),
 				func() bool {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
@@ -195,7 +198,8 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 					}
 					leader, epoch = p.Leader, p.LeaderEpoch
 					return p.Err == nil && leader > 0 && epoch > last
-				})
+				},
+			)
 			one.Close()
 		}
 		return leader, epoch
@@ -203,7 +207,7 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 
 	was, before := waitEpoch(-1)
 	next := c.Nodes[int(was)%3]
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
 	harness.Must(t, next.Lead())
 	leader, after := waitEpoch(before)
 	t.Logf("led by node %d in epoch %d, then by node %d in epoch %d", was, before, leader, after)

@@ -13,115 +13,70 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
-const (
-	// Maximum publish interruption when the leader is killed or drained.
-	failoverTime = 3 * time.Second
-	drainTime    = 2 * time.Second
-)
-
 // Messages of all protocols flow between all nodes and survive a leader crash.
 func TestThreeNodes(t *testing.T) {
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, seed(t))
-	leader := a.leader()
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, clustertest.Seed(t))
+	leader := a.Leader()
 	leader.Kill()
-	a.l.waitProgress(recoveryTimeout)
-	a.must(leader.Run(), "start again")
-	a.waitHealthy()
-	a.verify()
+	a.Load.WaitProgress(clustertest.RecoveryTimeout)
+	a.Must(leader.Run(), "start again")
+	a.WaitHealthy()
+	a.Verify()
 }
 
 // TestFailoverTime: under load the leader is killed twenty times; each time an AMQP
 // publisher gets its next confirm within three seconds.
 func TestFailoverTime(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 5)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 5)
 
-	group := a.probeGroup()
+	group := probeGroup(a)
 	var took []time.Duration
 	for range 20 {
-		n := a.groupLeader(group)
+		n := a.GroupLeader(group)
 		begin := time.Now()
 		n.Kill()
-		took = append(took, confirmed(t, a.c.Nodes, begin))
-		a.must(n.Run(), "start again")
-		a.waitHealthy()
+		took = append(took, clustertest.Confirmed(t, a.Cluster.Nodes, begin))
+		a.Must(n.Run(), "start again")
+		a.WaitHealthy()
 	}
 
-	report(t, "kill of the leader to the next confirm", took, failoverTime)
-	a.verify()
+	report(t, "kill of the leader to the next confirm", took, clustertest.FailoverTime)
+	a.Verify()
 }
 
 // Confirms resume within two seconds of draining the leader.
 func TestDrainTime(t *testing.T) {
-	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 6)
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 6)
 
-	group := a.probeGroup()
+	group := probeGroup(a)
 	var took []time.Duration
 	for range 5 {
-		n := a.groupLeader(group)
+		n := a.GroupLeader(group)
 		begin := time.Now()
-		a.must(n.Drain(), "drain")
-		_, err := a.c.NextGroupLeader(group, n, recoveryTimeout)
-		a.must(err, "after the drain")
-		took = append(took, confirmed(t, a.c.Nodes, begin))
-		a.must(n.Undrain(), "undo the drain")
-		a.waitHealthy()
+		a.Must(n.Drain(), "drain")
+		_, err := a.Cluster.NextGroupLeader(group, n, clustertest.RecoveryTimeout)
+		a.Must(err, "after the drain")
+		took = append(took, clustertest.Confirmed(t, a.Cluster.Nodes, begin))
+		a.Must(n.Undrain(), "undo the drain")
+		a.WaitHealthy()
 	}
 
-	report(t, "drain of the leader to the next confirm", took, drainTime)
-	a.verify()
+	report(t, "drain of the leader to the next confirm", took, clustertest.DrainTime)
+	a.Verify()
 }
 
 // probeGroup returns the data group of the queue that confirmedBy publishes to.
-func (a *testCluster) probeGroup() uint32 {
-	a.t.Helper()
-	confirmed(a.t, a.c.Nodes, time.Now())
-	return a.queueGroup("probe")
-}
-
-// confirmed tries the nodes in turn, each for a short time, until one confirms, and
-// returns how long that took since begin.
-func confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Duration {
-	t.Helper()
-	for i := 0; time.Since(begin) < recoveryTimeout; i++ {
-		if confirmedBy(nodes[i%len(nodes)]) {
-			return time.Since(begin)
-		}
-		pause(context.Background(), 10*time.Millisecond)
-	}
-
-	t.Errorf("no node confirmed within %v", recoveryTimeout)
-	return time.Since(begin)
-}
-
-// confirmedBy publishes once through a node.
-func confirmedBy(n *harness.Node) bool {
-	conn, err := dialAMQP(n)
-	if err != nil {
-		return false
-	}
-	defer conn.close()
-	if conn.ch.Confirm(false) != nil {
-		return false
-	}
-	returned := conn.ch.NotifyReturn(make(chan amqp.Return, 1))
-	confirm, err := conn.ch.PublishWithDeferredConfirm("", "probe", true, false, amqp.Publishing{Body: []byte("x")})
-	if err != nil {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), failoverTime)
-	defer cancel()
-	ok, err := confirm.WaitContext(ctx)
-	if len(returned) > 0 { // only then, because a declare waits for the lease of a dead node
-		_, _ = conn.ch.QueueDeclare("probe", true, false, false, false, nil)
-		return false
-	}
-	return err == nil && ok
+func probeGroup(a *clustertest.Fixture) uint32 {
+	a.T.Helper()
+	clustertest.Confirmed(a.T, a.Cluster.Nodes, time.Now())
+	return a.QueueGroup("probe")
 }
 
 func report(t *testing.T, what string, took []time.Duration, most time.Duration) {
@@ -150,8 +105,8 @@ func (d *pausableConn) Read(b []byte) (int, error) {
 // A stopping leader transfers leadership without waiting for connection.close-ok. Kafka
 // clients would otherwise be directed to a closed listener.
 func TestStopWaitsForNoIdleClient(t *testing.T) {
-	a := newBulkCluster(t, 1)
-	n := a.leader()
+	a := clustertest.NewBulkCluster(t, 1)
+	n := a.Leader()
 	socket, err := net.Dial("tcp", n.AMQP)
 	harness.Must(t, err)
 	defer socket.Close()
@@ -177,17 +132,17 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 		}
 	})
 
-	other := a.without(n)[0]
-	_, err = a.c.NextLeader(n, drainTime)
+	other := a.Without(n)[0]
+	_, err = a.Cluster.NextLeader(n, clustertest.DrainTime)
 	harness.Must(t, err)
-	if _, err := openAMQP(t, other, false).ch.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
+	if _, err := clustertest.OpenAMQP(t, other, false).Channel.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
 		t.Error("auto-delete queue survived its only consumer")
 	}
 }
 
 // waiter publishes sequentially and records when the pending publish began.
 type waiter struct {
-	c     *connection
+	c     *clustertest.Connection
 	queue string
 	since atomic.Int64 // Unix nanoseconds
 	had   atomic.Int64 // answers
@@ -196,7 +151,7 @@ type waiter struct {
 func (w *waiter) run(ctx context.Context, t *testing.T) {
 	for ctx.Err() == nil {
 		w.since.Store(time.Now().UnixNano())
-		one, err := w.c.ch.PublishWithDeferredConfirm("", w.queue, false, false, amqp.Publishing{
+		one, err := w.c.Channel.PublishWithDeferredConfirm("", w.queue, false, false, amqp.Publishing{
 			Body:         []byte("m"),
 			DeliveryMode: amqp.Persistent,
 		})
@@ -214,91 +169,91 @@ func (w *waiter) run(ctx context.Context, t *testing.T) {
 // A paused leader that resumes after a failover promptly resolves its pending publishes.
 // A proposal still missing when an entry of the next term is applied can never commit.
 func TestResumedNodeAnswers(t *testing.T) {
-	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(17, 1))}
-	a.waitHealthy()
+	clustertest.RequireNemeses(t)
+	a := &clustertest.Fixture{T: t, Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), Rand: rand.New(rand.NewPCG(17, 1))}
+	a.WaitHealthy()
 	for range 3 {
-		a.answersAfterPause(a.leader())
+		answersAfterPause(a, a.Leader())
 	}
 }
 
 // answersAfterPause pauses and resumes a node under load.
-func (a *testCluster) answersAfterPause(n *harness.Node) {
-	a.t.Helper()
-	ctx, cancel := context.WithCancel(a.t.Context())
+func answersAfterPause(a *clustertest.Fixture, n *harness.Node) {
+	a.T.Helper()
+	ctx, cancel := context.WithCancel(a.T.Context())
 	defer cancel()
 	var running sync.WaitGroup
 	list := make([]*waiter, 6)
 	for i := range list {
 		at := n
 		if i >= 3 { // make the next leader append entries
-			at = a.others(n)[0]
+			at = a.Others(n)[0]
 		}
-		list[i] = &waiter{c: dialLongHeartbeat(a.t, at), queue: harness.Name("resumed")}
-		harness.Declare(a.t, list[i].c.ch, list[i].queue)
-		harness.Must(a.t, list[i].c.ch.Confirm(false))
-		running.Go(func() { list[i].run(ctx, a.t) })
+		list[i] = &waiter{c: clustertest.DialLongHeartbeat(a.T, at), queue: harness.Name("resumed")}
+		harness.Declare(a.T, list[i].c.Channel, list[i].queue)
+		harness.Must(a.T, list[i].c.Channel.Confirm(false))
+		running.Go(func() { list[i].run(ctx, a.T) })
 	}
 
-	wait.For(a.t, "load", func() bool {
+	wait.For(a.T, "load", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.had.Load() < 100 })
 	})
 
-	harness.Must(a.t, n.Pause())
-	a.hold(5 * time.Second)
-	harness.Must(a.t, n.Continue())
+	harness.Must(a.T, n.Pause())
+	a.Hold(5 * time.Second)
+	harness.Must(a.T, n.Continue())
 	gone := time.Now()
-	wait.For(wait.Within(a.t, 5*time.Second), "an answer for all that was published before", func() bool {
+	wait.For(wait.Within(a.T, 5*time.Second), "an answer for all that was published before", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.since.Load() < gone.UnixNano() })
 	})
 
-	a.t.Logf("all has its answer %v after the node went on", time.Since(gone).Round(time.Millisecond))
+	a.T.Logf("all has its answer %v after the node went on", time.Since(gone).Round(time.Millisecond))
 	cancel()
 	running.Wait()
-	a.waitHealthy()
+	a.WaitHealthy()
 }
 
 // A leader with slow fsyncs transfers both Raft groups and does not get one back.
 // Several delays cover different timings.
 func TestSlowLeaderFailsOverOnce(t *testing.T) {
-	requireNemeses(t)
+	clustertest.RequireNemeses(t)
 	for round, delay := range []time.Duration{1500 * time.Millisecond, 2 * time.Second, 3 * time.Second} {
 		t.Run(delay.String(), func(t *testing.T) {
-			a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}, uint64(round))
-			slow, begin := a.leader(), time.Now()
-			a.must(slow.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: delay}), "break node %d", slow.ID)
+			a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}, uint64(round))
+			slow, begin := a.Leader(), time.Now()
+			a.Must(slow.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: delay}), "break node %d", slow.ID)
 
 			// Two syncs show that it is slow, and the others get 3 s to become slow too, and each of two groups may wait for two.
-			_, err := a.c.NextLeader(slow, 6*delay+6*time.Second)
-			a.must(err, "failover from a slow disk")
+			_, err := a.Cluster.NextLeader(slow, 6*delay+6*time.Second)
+			a.Must(err, "failover from a slow disk")
 			t.Logf("failover took %.1f s", time.Since(begin).Seconds())
-			a.waitAvailable(a.without(slow)...)
-			a.must(slow.ClearFaults(), "clear faults of node %d", slow.ID)
-			a.waitHealthy()
-			a.verify()
+			a.WaitAvailable(a.Without(slow)...)
+			a.Must(slow.ClearFaults(), "clear faults of node %d", slow.ID)
+			a.WaitHealthy()
+			a.Verify()
 		})
 	}
 }
 
 // A node whose writes take 0.4 s gives up its groups and keeps serving, and changes do not wait for it.
 func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
-	requireNemeses(t)
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
 
-	victim := a.c.Nodes[2]
+	victim := a.Cluster.Nodes[2]
 	harness.Must(t, victim.Lead())
-	l := a.startLedger(nil)
+	l := a.StartLedger(nil)
 	harness.Must(t, victim.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond}))
-	_, err := a.c.NextLeader(victim, ledgerTimeout)
+	_, err := a.Cluster.NextLeader(victim, clustertest.LedgerTimeout)
 	harness.Must(t, err)
 
-	wait.For(wait.Within(t, ledgerTimeout), "changes stop waiting for the slow node", func() bool {
-		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool {
+	wait.For(wait.Within(t, clustertest.LedgerTimeout), "changes stop waiting for the slow node", func() bool {
+		return slices.ContainsFunc(a.Without(victim), func(n *harness.Node) bool {
 			return strings.Contains(n.Output(), "node has a slow disk")
 		})
 	})
 
-	a.hold(12 * time.Second) // longer than cluster.node_timeout
+	a.Hold(12 * time.Second) // longer than cluster.node_timeout
 	harness.Must(t, victim.ClearFaults())
-	a.checkLedger(l)
+	a.CheckLedger(l)
 }

@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
 
@@ -22,15 +23,15 @@ const (
 
 // A cluster with 5,000 queues and 1,000 partitions shares fsyncs and restarts quickly.
 func TestManyQueuesShareFsyncsAndRestart(t *testing.T) {
-	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(6, 0))}
-	a.waitHealthy()
+	clustertest.RequireNemeses(t)
+	a := &clustertest.Fixture{T: t, Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), Rand: rand.New(rand.NewPCG(6, 0))}
+	a.WaitHealthy()
 	begin := time.Now()
-	declareMany(t, a.c.Nodes)
-	partitionMany(t, a.c.Nodes)
+	declareMany(t, a.Cluster.Nodes)
+	partitionMany(t, a.Cluster.Nodes)
 	t.Logf("declared in %v", time.Since(begin).Round(time.Millisecond))
 
-	leader := a.leader()
+	leader := a.Leader()
 	before := leader.Metric(t, "trivium_wal_syncs_total")
 	publishMany(t, leader)
 	made := leader.Metric(t, "trivium_wal_syncs_total") - before
@@ -39,17 +40,17 @@ func TestManyQueuesShareFsyncsAndRestart(t *testing.T) {
 		t.Error("fsyncs are not batched across queues")
 	}
 
-	a.waitHealthy()
-	for _, n := range []*harness.Node{a.follower(), a.leader()} {
+	a.WaitHealthy()
+	for _, n := range []*harness.Node{a.Follower(), a.Leader()} {
 		n.Kill()
 		begin := time.Now()
-		a.must(n.Run(), "start node %d", n.ID)
+		a.Must(n.Run(), "start node %d", n.ID)
 		took := time.Since(begin)
 		t.Logf("node %d is ready after %v", n.ID, took.Round(time.Millisecond))
 		if took > restartTime {
 			t.Errorf("restart took more than %v", restartTime)
 		}
-		a.waitHealthy()
+		a.WaitHealthy()
 	}
 }
 
@@ -61,10 +62,10 @@ func declareMany(t *testing.T, nodes []*harness.Node) {
 	const clients = 15
 	var all sync.WaitGroup
 	for k := range clients {
-		c := openAMQP(t, nodes[k%len(nodes)], false)
+		c := clustertest.OpenAMQP(t, nodes[k%len(nodes)], false)
 		all.Go(func() {
 			for i := k; i < restQueues; i += clients {
-				if _, err := c.ch.QueueDeclare(restQueue(i), true, false, false, false, nil); err != nil {
+				if _, err := c.Channel.QueueDeclare(restQueue(i), true, false, false, false, nil); err != nil {
 					t.Errorf("declare %d: %v", i, err)
 					return
 				}
@@ -77,7 +78,7 @@ func declareMany(t *testing.T, nodes []*harness.Node) {
 // partitionMany makes the topics.
 func partitionMany(t *testing.T, nodes []*harness.Node) {
 	t.Helper()
-	c, err := kafkaClient(nodes)
+	c, err := clustertest.KafkaClient(nodes)
 	harness.Must(t, err)
 	defer c.Close()
 	for i := range restTopics {
@@ -89,11 +90,11 @@ func partitionMany(t *testing.T, nodes []*harness.Node) {
 // publishMany publishes a message to each queue, and waits for the confirms of all.
 func publishMany(t *testing.T, n *harness.Node) {
 	t.Helper()
-	c := openAMQP(t, n, true)
+	c := clustertest.OpenAMQP(t, n, true)
 
 	var last []*amqp.DeferredConfirmation
 	for i := range restQueues {
-		d, err := c.ch.PublishWithDeferredConfirm("", restQueue(i), true, false, amqp.Publishing{
+		d, err := c.Channel.PublishWithDeferredConfirm("", restQueue(i), true, false, amqp.Publishing{
 			DeliveryMode: amqp.Persistent,
 			Body:         []byte("x"),
 		})

@@ -12,6 +12,7 @@ import (
 	amqp10 "github.com/Azure/go-amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -24,42 +25,42 @@ const (
 )
 
 func TestLongOutageByACut(t *testing.T) {
-	requireNemeses(t)
+	clustertest.RequireNemeses(t)
 	t.Parallel()
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
-	victim, others := a.c.Nodes[2], a.c.Nodes[:2]
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	victim, others := a.Cluster.Nodes[2], a.Cluster.Nodes[:2]
 	o := startOutageClients(t, victim)
 
 	begin := time.Now()
 	for _, n := range others {
-		a.c.Net.Both(victim.ID, n.ID, harness.Link{Cut: true})
+		a.Cluster.Net.Both(victim.ID, n.ID, harness.Link{Cut: true})
 	}
 	o.wantWorkersReleased(begin)
 
-	worker := openAMQP(t, others[0], true)
-	jobs, err := worker.ch.Consume("jobs", "", true, false, false, false, nil)
+	worker := clustertest.OpenAMQP(t, others[0], true)
+	jobs, err := worker.Channel.Consume("jobs", "", true, false, false, false, nil)
 	harness.Must(t, err)
-	harness.PublishConfirmed(t, worker.ch, "", "jobs", amqp.Publishing{})
+	harness.PublishConfirmed(t, worker.Channel, "", "jobs", amqp.Publishing{})
 	harness.Receive(t, jobs)
 	if took := time.Since(begin); took > latestRelease {
 		t.Errorf("the worker got a job on another node after %v, want at most %v", took, latestRelease)
 	}
 
-	pause(t.Context(), outageLength-time.Since(begin))
-	a.c.Net.Heal()
-	wait.For(wait.Within(t, recoveryTimeout), "the node is ready", func() bool { return !notReady(o.node) })
+	clustertest.Pause(t.Context(), outageLength-time.Since(begin))
+	a.Cluster.Net.Heal()
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the node is ready", func() bool { return !clustertest.NotReady(o.node) })
 	o.wantAllStored()
 	o.wantWorkersResumed()
 }
 
 func TestLongOutageByALostMajority(t *testing.T) {
-	requireNemeses(t)
+	clustertest.RequireNemeses(t)
 	t.Parallel()
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
-	o := startOutageClients(t, a.c.Nodes[2])
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	o := startOutageClients(t, a.Cluster.Nodes[2])
 	const owners = 40
 	declareInbox := func(i int) {
-		_, err := openAMQP(t, o.node, false).ch.QueueDeclare(fmt.Sprint("inbox", i), false, false, true, false, nil)
+		_, err := clustertest.OpenAMQP(t, o.node, false).Channel.QueueDeclare(fmt.Sprint("inbox", i), false, false, true, false, nil)
 		harness.Must(t, err)
 	}
 	for i := range owners {
@@ -67,13 +68,13 @@ func TestLongOutageByALostMajority(t *testing.T) {
 	}
 
 	begin := time.Now()
-	a.c.Nodes[0].Kill()
-	a.c.Nodes[1].Kill()
+	a.Cluster.Nodes[0].Kill()
+	a.Cluster.Nodes[1].Kill()
 	o.wantWorkersReleased(begin)
 
-	pause(t.Context(), outageLength-time.Since(begin))
-	harness.Must(t, a.c.RunAll(a.c.Nodes[:2]...))
-	wait.For(wait.Within(t, recoveryTimeout), "the node is ready", func() bool { return !notReady(o.node) })
+	clustertest.Pause(t.Context(), outageLength-time.Since(begin))
+	harness.Must(t, a.Cluster.RunAll(a.Cluster.Nodes[:2]...))
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the node is ready", func() bool { return !clustertest.NotReady(o.node) })
 	for i := range owners {
 		declareInbox(i)
 	}
@@ -94,7 +95,7 @@ type outageClients struct {
 
 // outageWorker consumes the queue "jobs" on one connection of each AMQP version.
 type outageWorker struct {
-	*connection
+	*clustertest.Connection
 	cancelled chan string
 	jobs      <-chan amqp.Delivery
 	receiver  *amqp10.Receiver
@@ -103,7 +104,7 @@ type outageWorker struct {
 
 func startOutageClients(t *testing.T, n *harness.Node) *outageClients {
 	o := &outageClients{t: t, node: n}
-	ch := openAMQP(t, n, false).ch
+	ch := clustertest.OpenAMQP(t, n, false).Channel
 	harness.Declare(t, ch, "readings")
 	harness.Declare(t, ch, "jobs")
 
@@ -114,10 +115,10 @@ func startOutageClients(t *testing.T, n *harness.Node) *outageClients {
 
 func (o *outageClients) openWorker() outageWorker {
 	t := o.t
-	w := outageWorker{connection: openAMQP(t, o.node, false)}
-	w.cancelled = w.ch.NotifyCancel(make(chan string, 1))
+	w := outageWorker{Connection: clustertest.OpenAMQP(t, o.node, false)}
+	w.cancelled = w.Channel.NotifyCancel(make(chan string, 1))
 	var err error
-	w.jobs, err = w.ch.Consume("jobs", "worker", false, false, false, false, nil)
+	w.jobs, err = w.Channel.Consume("jobs", "worker", false, false, false, false, nil)
 	harness.Must(t, err)
 
 	_, session, err := o.node.OpenAMQP10(t, harness.ClusterUser, harness.ClusterPassword)
@@ -133,7 +134,7 @@ func (o *outageClients) openWorker() outageWorker {
 // publish publishes without confirms in both versions, and returns the payloads.
 func (w outageWorker) publish(t *testing.T, name string) []string {
 	payloads := []string{name + " in 0-9-1", name + " in 1.0"}
-	harness.Must(t, w.ch.PublishWithContext(t.Context(), "", "readings", false, false, amqp.Publishing{Body: []byte(payloads[0])}))
+	harness.Must(t, w.Channel.PublishWithContext(t.Context(), "", "readings", false, false, amqp.Publishing{Body: []byte(payloads[0])}))
 	harness.Must(t, w.sender.Send(t.Context(), amqp10.NewMessage([]byte(payloads[1])), nil))
 	return payloads
 }
@@ -141,7 +142,7 @@ func (w outageWorker) publish(t *testing.T, name string) []string {
 // blockReader sends a publish and a method that waits for it, so that the node leaves later publishes in the socket.
 func (w outageWorker) blockReader(t *testing.T) {
 	w.publish(t, "before a method")
-	harness.Must(t, w.ch.QueueBind("readings", "other", "amq.topic", true, nil))
+	harness.Must(t, w.Channel.QueueBind("readings", "other", "amq.topic", true, nil))
 }
 
 // wantWorkersReleased checks that the idle worker is closed and refused, and that the others stay open.
@@ -152,7 +153,7 @@ func (o *outageClients) wantWorkersReleased(begin time.Time) {
 
 	o.publishing[0].publish(t, "in flight") // its failure must not discard the held publishes
 	o.publishing[1].blockReader(t)
-	wait.For(t, "the node notices the outage", func() bool { return notReady(o.node) })
+	wait.For(t, "the node notices the outage", func() bool { return clustertest.NotReady(o.node) })
 	for i, w := range o.publishing {
 		o.held = append(o.held, w.publish(t, fmt.Sprint("held by ", i))...)
 	}
@@ -162,7 +163,7 @@ func (o *outageClients) wantWorkersReleased(begin time.Time) {
 	if !ok || closed.RemoteErr == nil || closed.RemoteErr.Condition != amqp10.ErrCondConnectionForced {
 		t.Errorf("idle AMQP 1.0 worker: got %v, want amqp:connection:forced", err)
 	}
-	if e := harness.Receive(t, o.idle.closed); e == nil || e.Code != amqp.ConnectionForced {
+	if e := harness.Receive(t, o.idle.Closed); e == nil || e.Code != amqp.ConnectionForced {
 		t.Errorf("idle AMQP 0-9-1 worker: got %v, want 320", e)
 	}
 	released := time.Now()
@@ -170,7 +171,7 @@ func (o *outageClients) wantWorkersReleased(begin time.Time) {
 	if took := released.Sub(begin); took < earliestRelease {
 		t.Errorf("the workers were released after %v, want at least %v", took, earliestRelease)
 	}
-	if method, _ := logIn(t, o.node); method != 0 || time.Since(released) > 5*time.Second {
+	if method, _ := clustertest.LogIn(t, o.node); method != 0 || time.Since(released) > 5*time.Second {
 		t.Errorf("login: got method %d after %v, want a close at once", method, time.Since(released))
 	}
 	if _, err := o.node.Status(); err != nil {
@@ -186,14 +187,14 @@ func (o *outageClients) wantWorkersReleased(begin time.Time) {
 // from that, but not from the end of a consumer.
 func (o *outageClients) wantWorkersResumed() {
 	t := o.t
-	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), clustertest.RecoveryTimeout)
 	var sender sync.WaitGroup
 	defer sender.Wait()
 	defer cancel()
-	ch := openAMQP(t, o.node, false).ch
+	ch := clustertest.OpenAMQP(t, o.node, false).Channel
 	sender.Go(func() {
 		for ch.PublishWithContext(ctx, "", "jobs", false, false, amqp.Publishing{}) == nil && ctx.Err() == nil {
-			pause(ctx, 50*time.Millisecond)
+			clustertest.Pause(ctx, 50*time.Millisecond)
 		}
 	})
 
@@ -220,7 +221,7 @@ func (o *outageClients) wantAllStored() {
 	missing := o.held
 	t.Logf("%d messages were published", len(missing))
 
-	deliveries, err := openAMQP(t, o.node, false).ch.Consume("readings", "", true, false, false, false, nil)
+	deliveries, err := clustertest.OpenAMQP(t, o.node, false).Channel.Consume("readings", "", true, false, false, false, nil)
 	harness.Must(t, err)
 	for len(missing) > 0 {
 		select {
@@ -229,7 +230,7 @@ func (o *outageClients) wantAllStored() {
 				t.Fatal("the consumer of the readings has ended")
 			}
 			missing = slices.DeleteFunc(missing, func(payload string) bool { return payload == string(d.Body) })
-		case <-time.After(recoveryTimeout):
+		case <-time.After(clustertest.RecoveryTimeout):
 			t.Fatalf("got %d lost messages, want 0; the first are %q", len(missing), missing[:min(len(missing), 20)])
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -13,7 +14,7 @@ import (
 // franz-go gives up if a broker closes a connection before its first response.
 func TestStartingNodeFailsNoKafkaRecord(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
 	for _, n := range c.Nodes {
 		n.Kill()
 	}
@@ -33,7 +34,7 @@ func TestStartingNodeFailsNoKafkaRecord(t *testing.T) {
 		if err != nil {
 			t.Errorf("produce = %v, want success", err)
 		}
-	case <-time.After(recoveryTimeout):
+	case <-time.After(clustertest.RecoveryTimeout):
 		t.Error("the record has no outcome, want success")
 	}
 }

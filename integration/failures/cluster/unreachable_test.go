@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -50,13 +51,9 @@ func (l *exclusiveListener) expect(want string) {
 	}
 }
 
-func publishTopic(t *testing.T, c *connection, key, body string) {
+func publishTopic(t *testing.T, c *clustertest.Connection, key, body string) {
 	t.Helper()
-	harness.PublishConfirmed(t, c.ch, "amq.topic", key, amqp.Publishing{Body: []byte(body)})
-}
-
-func clusterLogin(o *mqtt311.ClientOptions) {
-	o.SetUsername(harness.ClusterUser).SetPassword(harness.ClusterPassword)
+	harness.PublishConfirmed(t, c.Channel, "amq.topic", key, amqp.Publishing{Body: []byte(body)})
 }
 
 // queueExists reports whether a node lists a queue.
@@ -80,19 +77,19 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 		"pause": (*harness.Node).Pause,
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
-			from, failing := a.c.Nodes[0], a.c.Nodes[2]
+			a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+			from, failing := a.Cluster.Nodes[0], a.Cluster.Nodes[2]
 			harness.Must(t, from.Lead())
-			c := openAMQP(t, from, true)
-			harness.Declare(t, c.ch, "orders", "amqp", "mqtt", "dead", "routed")
-			_, err := c.ch.QueueDeclare("expiring", true, false, false, false,
+			c := clustertest.OpenAMQP(t, from, true)
+			harness.Declare(t, c.Channel, "orders", "amqp", "mqtt", "dead", "routed")
+			_, err := c.Channel.QueueDeclare("expiring", true, false, false, false,
 				amqp.Table{"x-message-ttl": int32(0), "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "dead"})
 			harness.Must(t, err)
 			harness.Must(t, from.Put("/api/topics/%2F/commands", `{"partitions": 1}`))
 			harness.Must(t, from.Put("/api/routes/%2F/commands",
 				`{"topic": "commands", "template": "routed", "exchange": "amq.topic"}`))
-			device := from.DialMQTT(t, "device", clusterLogin)
-			producer, err := kafkaClient([]*harness.Node{from})
+			device := from.DialMQTT(t, "device", clustertest.ClusterLogin)
+			producer, err := clustertest.KafkaClient([]*harness.Node{from})
 			harness.Must(t, err)
 			defer producer.Close()
 			publishers := []struct {
@@ -100,8 +97,8 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 				publish func()
 			}{
 				{"amqp", func() { publishTopic(t, c, "amqp", "x") }},
-				{"mqtt", func() { done(t, device.Publish("mqtt", 1, false, "x")) }},
-				{"dead", func() { harness.PublishConfirmed(t, c.ch, "", "expiring", amqp.Publishing{Body: []byte("x")}) }},
+				{"mqtt", func() { clustertest.Done(t, device.Publish("mqtt", 1, false, "x")) }},
+				{"dead", func() { harness.PublishConfirmed(t, c.Channel, "", "expiring", amqp.Publishing{Body: []byte("x")}) }},
 				{"routed", func() {
 					harness.Must(t, producer.ProduceSync(t.Context(),
 						&kgo.Record{Topic: "commands", Value: []byte("x")}).FirstErr())
@@ -123,11 +120,11 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 			if queueExists(t, from, last.queue) {
 				t.Error("a publish was confirmed while its exclusive queue still existed")
 			}
-			wait.Above(wait.Within(t, recoveryTimeout), "a dropped message is counted", 0, func() int {
+			wait.Above(wait.Within(t, clustertest.RecoveryTimeout), "a dropped message is counted", 0, func() int {
 				return from.Discards(t)["node_unreachable"]
 			})
-			wait.For(wait.Within(t, recoveryTimeout), "the durable queue has every message once", func() bool {
-				q, err := c.ch.QueueDeclarePassive("orders", true, false, false, false, nil)
+			wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the durable queue has every message once", func() bool {
+				q, err := c.Channel.QueueDeclarePassive("orders", true, false, false, false, nil)
 				harness.Must(t, err)
 				return q.Messages == 2*len(publishers)
 			})
@@ -137,15 +134,15 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 
 // The exclusive queues of a node that is silent for less than the node timeout miss nothing.
 func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Args: []string{"--cluster-node-timeout", "20s"}})
-	from, paused := a.c.Nodes[0], a.c.Nodes[2]
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Args: []string{"--cluster-node-timeout", "20s"}})
+	from, paused := a.Cluster.Nodes[0], a.Cluster.Nodes[2]
 	harness.Must(t, from.Lead())
-	l, c := listenExclusively(t, paused, "key", nil), openAMQP(t, from, true)
+	l, c := listenExclusively(t, paused, "key", nil), clustertest.OpenAMQP(t, from, true)
 	harness.Must(t, paused.Pause())
-	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
+	confirm, err := c.Channel.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
 	harness.Must(t, err)
 
-	wait.For(wait.Within(t, recoveryTimeout), "the node is fenced", func() bool {
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the node is fenced", func() bool {
 		log, err := os.ReadFile(from.Logs)
 		return err == nil && strings.Contains(string(log), "it is fenced")
 	})
@@ -165,17 +162,17 @@ func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
 
 // A publisher that is cut off from all nodes drops nothing, although it reaches no exclusive queue.
 func TestCutOffPublisherDropsNothing(t *testing.T) {
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
-	from, to := a.c.Nodes[0], a.c.Nodes[1]
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+	from, to := a.Cluster.Nodes[0], a.Cluster.Nodes[1]
 	harness.Must(t, to.Lead())
-	l, c := listenExclusively(t, to, "key", nil), openAMQP(t, from, true)
+	l, c := listenExclusively(t, to, "key", nil), clustertest.OpenAMQP(t, from, true)
 	publishTopic(t, c, "key", "before")
 	l.expect("before")
 
-	for _, n := range a.without(from) {
-		a.c.Net.Both(from.ID, n.ID, harness.Link{Cut: true})
+	for _, n := range a.Without(from) {
+		a.Cluster.Net.Both(from.ID, n.ID, harness.Link{Cut: true})
 	}
-	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
+	confirm, err := c.Channel.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
 	harness.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
@@ -184,7 +181,7 @@ func TestCutOffPublisherDropsNothing(t *testing.T) {
 		t.Error("the publish was confirmed while its node was cut off")
 	}
 
-	a.c.Net.Heal()
+	a.Cluster.Net.Heal()
 	l.expect("during")
 	publishTopic(t, c, "key", "after")
 	l.expect("after")
@@ -192,18 +189,18 @@ func TestCutOffPublisherDropsNothing(t *testing.T) {
 
 // Calls and streams move to a relay and back without a nack, a gap or a change of order.
 func TestCutLinkIsRelayed(t *testing.T) {
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
-	from, to := a.c.Nodes[0], a.c.Nodes[1]
-	harness.Must(t, a.c.Nodes[2].Lead())
-	l, c := listenExclusively(t, to, "key", nil), openAMQP(t, from, true)
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+	from, to := a.Cluster.Nodes[0], a.Cluster.Nodes[1]
+	harness.Must(t, a.Cluster.Nodes[2].Lead())
+	l, c := listenExclusively(t, to, "key", nil), clustertest.OpenAMQP(t, from, true)
 	sent := 0
 	publishUntil := func(relayed float64) {
 		t.Helper()
-		wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node 1 relays to %v peers", relayed), func() bool {
+		wait.For(wait.Within(t, clustertest.RecoveryTimeout), fmt.Sprintf("node 1 relays to %v peers", relayed), func() bool {
 			reached := from.Metric(t, "trivium_cluster_relayed_peers") == relayed
 			var confirms []*amqp.DeferredConfirmation
 			for i := range 20 {
-				confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false,
+				confirm, err := c.Channel.PublishWithDeferredConfirm("amq.topic", "key", false, false,
 					amqp.Publishing{Body: fmt.Append(nil, sent+i)})
 				harness.Must(t, err)
 				confirms = append(confirms, confirm)
@@ -221,19 +218,19 @@ func TestCutLinkIsRelayed(t *testing.T) {
 	}
 	publishUntil(0)
 
-	a.c.Net.Both(from.ID, to.ID, harness.Link{Cut: true})
+	a.Cluster.Net.Both(from.ID, to.ID, harness.Link{Cut: true})
 	publishUntil(1)
-	for _, n := range a.c.Nodes {
+	for _, n := range a.Cluster.Nodes {
 		for _, clean := range []bool{true, false} {
 			topic, messages := harness.Name("topic"), make(chan mqtt311.Message, 1)
-			subscriber := n.DialMQTT(t, topic, clusterLogin, func(o *mqtt311.ClientOptions) { o.SetCleanSession(clean) })
-			done(t, subscriber.Subscribe(topic, 1, func(_ mqtt311.Client, m mqtt311.Message) { messages <- m }))
+			subscriber := n.DialMQTT(t, topic, clustertest.ClusterLogin, func(o *mqtt311.ClientOptions) { o.SetCleanSession(clean) })
+			clustertest.Done(t, subscriber.Subscribe(topic, 1, func(_ mqtt311.Client, m mqtt311.Message) { messages <- m }))
 			publishTopic(t, c, topic, "x")
 			harness.Receive(t, messages)
 		}
 	}
 
-	a.c.Net.Heal()
+	a.Cluster.Net.Heal()
 	publishUntil(0)
 	log, err := os.ReadFile(from.Logs)
 	harness.Must(t, err)
@@ -246,16 +243,16 @@ func TestCutLinkIsRelayed(t *testing.T) {
 
 // A data group whose leader stays at the other end of a cut link is reached through the relay.
 func TestLeaderBehindCutLinkIsFound(t *testing.T) {
-	requireNemeses(t)
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
+	clustertest.RequireNemeses(t)
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
 
-	from, leader, relay := a.c.Nodes[0], a.c.Nodes[1], a.c.Nodes[2]
+	from, leader, relay := a.Cluster.Nodes[0], a.Cluster.Nodes[1], a.Cluster.Nodes[2]
 	harness.Must(t, leader.Lead())
 	harness.Must(t, relay.Drain())
-	c := openAMQP(t, from, true)
-	harness.Declare(t, c.ch, "orders", "key")
-	a.c.Net.Both(from.ID, leader.ID, harness.Link{Cut: true})
-	for begun := time.Now(); time.Since(begun) < 12*time.Second; pause(t.Context(), 100*time.Millisecond) {
+	c := clustertest.OpenAMQP(t, from, true)
+	harness.Declare(t, c.Channel, "orders", "key")
+	a.Cluster.Net.Both(from.ID, leader.ID, harness.Link{Cut: true})
+	for begun := time.Now(); time.Since(begun) < 12*time.Second; clustertest.Pause(t.Context(), 100*time.Millisecond) {
 		// until its status has expired
 		publishTopic(t, c, "key", "x")
 	}

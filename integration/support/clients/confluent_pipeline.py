@@ -1,4 +1,4 @@
-"""A worker of the pipeline test; runPipelineWorker in integration/failures/cluster describes it. It exits on
+"""A worker of the pipeline test; runPipelineWorker in integration/failures/cluster/kafka describes it. It exits on
 any error. Args: brokers transactional-id."""
 import os
 import random
