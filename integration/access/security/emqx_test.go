@@ -194,7 +194,13 @@ func TestEMQXRolesGrantOnlyTheirMQTTRules(t *testing.T) {
 	wantSubscriptions(root, wire.Success, "dev/#")
 
 	login := deviceLogin("d1", "d1")
-	login.User = "/:aa:bb" // selects no tenant
+	login.User = "/:aa:bb" // selects "/", where the service grants nothing
+	if answer, err := wiretest.Dial(t, f.MQTT, wire.V5).Handshake(login); err != nil || answer.Code != wire.NotAuthorized {
+		t.Errorf("CONNACK for %s: got %+v, %v; want not authorized", login.User, answer, err)
+	}
+
+	f.API().Must(t, "PUT", "vhosts/office", nil)
+	login.User = "office:aa:bb" // selects no tenant
 	login.Will = &wire.Will{Topic: "dev/d1/state", Payload: []byte("gone")}
 	device := wiretest.Open(t, f.MQTT, login)
 	wantPublishes(device, false, "dev/d2/t")

@@ -32,20 +32,23 @@ func TestCrashAndPartition(t *testing.T) {
 	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
 
 	for range 2 {
-		a.Inject(clustertest.Nemesis{Name: "power loss in a partition", Run: func(a *clustertest.Fixture) {
-			leader := a.Leader()
-			lost := a.Follower()
-			third := a.Neither(leader, lost)
-			lost.Kill()
-			a.Cluster.Net.Both(leader.ID, third.ID, harness.Link{Cut: true})
-			a.Hold(2 * time.Second)
-			a.Must(lost.Run(), "start")
-			a.Hold(2 * time.Second)
-			a.Cluster.Net.Heal()
-			a.Cluster.Net.Both(lost.ID, leader.ID, harness.Link{Cut: true})
-			a.Hold(2 * time.Second)
-			a.Cluster.Net.Heal()
-		}})
+		a.Inject(clustertest.Nemesis{
+			Name: "power loss in a partition",
+			Run: func(a *clustertest.Fixture) {
+				leader := a.Leader()
+				lost := a.Follower()
+				third := a.Neither(leader, lost)
+				lost.Kill()
+				a.Cluster.Net.Both(leader.ID, third.ID, harness.Link{Cut: true})
+				a.Hold(2 * time.Second)
+				a.Must(lost.Run(), "start")
+				a.Hold(2 * time.Second)
+				a.Cluster.Net.Heal()
+				a.Cluster.Net.Both(lost.ID, leader.ID, harness.Link{Cut: true})
+				a.Hold(2 * time.Second)
+				a.Cluster.Net.Heal()
+			},
+		})
 	}
 	a.Verify()
 }
@@ -56,28 +59,31 @@ func TestLastReplicaStanding(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
 
-	a.Inject(clustertest.Nemesis{Name: "the last one standing falls", Run: func(a *clustertest.Fixture) {
-		leader := a.Leader()
-		var others []*harness.Node
-		for _, n := range a.Cluster.Nodes {
-			if n != leader {
-				n.Kill()
-				others = append(others, n)
+	a.Inject(clustertest.Nemesis{
+		Name: "the last one standing falls",
+		Run: func(a *clustertest.Fixture) {
+			leader := a.Leader()
+			var others []*harness.Node
+			for _, n := range a.Cluster.Nodes {
+				if n != leader {
+					n.Kill()
+					others = append(others, n)
+				}
 			}
-		}
 
-		a.Hold(3 * time.Second) // its lease ends
-		before := a.Load.Work.Counts().Confirmed
-		a.Hold(2 * time.Second)
-		if now := a.Load.Work.Counts().Confirmed; now > before {
-			a.T.Errorf("leader confirmed %d messages without a quorum", now-before)
-		}
+			a.Hold(3 * time.Second) // its lease ends
+			before := a.Load.Work.Counts().Confirmed
+			a.Hold(2 * time.Second)
+			if now := a.Load.Work.Counts().Confirmed; now > before {
+				a.T.Errorf("leader confirmed %d messages without a quorum", now-before)
+			}
 
-		leader.Kill()
-		a.Must(a.Cluster.RunAll(others...), "start the followers")
-		a.Load.WaitProgress(clustertest.RecoveryTimeout)
-		a.Must(leader.Run(), "start the leader")
-	}})
+			leader.Kill()
+			a.Must(a.Cluster.RunAll(others...), "start the followers")
+			a.Load.WaitProgress(clustertest.RecoveryTimeout)
+			a.Must(leader.Run(), "start the leader")
+		},
+	})
 	a.Verify()
 }
 

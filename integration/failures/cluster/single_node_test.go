@@ -48,16 +48,22 @@ func TestClientsInANetwork(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 1, Network: true}, 8)
 
-	a.Inject(clustertest.Nemesis{Name: "slow and lossy link to clients", Run: func(a *clustertest.Fixture) {
-		a.Cluster.Net.Both(0, 1, harness.Link{Delay: 5 * time.Millisecond, Loss: 0.02})
-		a.Hold(3 * time.Second)
-		a.Cluster.Net.Heal()
-	}})
+	a.Inject(clustertest.Nemesis{
+		Name: "slow and lossy link to clients",
+		Run: func(a *clustertest.Fixture) {
+			a.Cluster.Net.Both(0, 1, harness.Link{Delay: 5 * time.Millisecond, Loss: 0.02})
+			a.Hold(3 * time.Second)
+			a.Cluster.Net.Heal()
+		},
+	})
 
-	a.Inject(clustertest.Nemesis{Name: "clients are cut off", Run: func(a *clustertest.Fixture) {
-		a.Cluster.Net.Both(0, 1, harness.Link{Cut: true})
-		a.Hold(4 * time.Second)
-		a.Cluster.Net.Heal()
-	}})
+	a.Inject(clustertest.Nemesis{
+		Name: "clients are cut off",
+		Run: func(a *clustertest.Fixture) {
+			a.Cluster.Net.Both(0, 1, harness.Link{Cut: true})
+			a.Hold(4 * time.Second)
+			a.Cluster.Net.Heal()
+		},
+	})
 	a.Verify()
 }

@@ -13,9 +13,28 @@ import (
 func TestQuickStarts(t *testing.T) {
 	t.Parallel()
 	for page, want := range map[string]string{
-		"README.md":               "The key matches the MQTT topics 'home/+/temperature', such as 'home/x/temperature'.\n21.5\n21.5\n",
-		"docs/concepts.md":        "first\nsecond\nThe key matches the MQTT topics 'shops/+/orders', such as 'shops/x/orders'.\nfirst\nsecond\nthird\n",
-		"docs/getting-started.md": "The key matches the MQTT topics 'sensors/#', such as 'sensors/y/z'.\nsensors.kitchen.temp 21.5\n21.5\n22.0\n",
+		"README.md": `Created queue 'temperature' in tenant '/'.
+The key matches the MQTT topics 'home/+/temperature', such as 'home/x/temperature'.
+Bound 'temperature' to exchange 'amq.topic' in tenant '/'.
+21.5
+21.5
+`,
+		"docs/concepts.md": `Created queue 'orders' in tenant '/'.
+first
+second
+The key matches the MQTT topics 'shops/+/orders', such as 'shops/x/orders'.
+Bound 'orders' to exchange 'amq.topic' in tenant '/'.
+first
+second
+third
+`,
+		"docs/getting-started.md": `Created queue 'readings' in tenant '/'.
+The key matches the MQTT topics 'sensors/#', such as 'sensors/y/z'.
+Bound 'readings' to exchange 'amq.topic' in tenant '/'.
+sensors.kitchen.temp 21.5
+21.5
+22.0
+`,
 	} {
 		text, err := os.ReadFile("../../../" + page)
 		harness.Must(t, err)
