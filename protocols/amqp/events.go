@@ -30,15 +30,13 @@ func (c *conn) who() clientevent.Client {
 	}
 }
 
-// record adds a client event. After the handshake it may be called from any goroutine.
-func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
-
 // recordError records a refusal with its error.
 func (c *conn) recordError(kind clientevent.Kind, err error) {
-	c.recordWithCause(kind, err.Error(), err)
+	c.record(kind, err.Error(), err)
 }
 
-func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
+// record adds a client event with its cause, which may be nil. After the handshake it may be called from any goroutine.
+func (c *conn) record(kind clientevent.Kind, reason string, cause error) {
 	if c.events.log != nil {
 		who := c.who()
 		c.events.log.AddWithCause(who, c.nc.RemoteAddr(), kind, reason, cause)
@@ -55,7 +53,7 @@ func (c *conn) recordException(e *exception) {
 	case wire.IDBasicConsume, wire.IDBasicGet, wire.IDQueueBind:
 		kind = clientevent.SubscribeRefused
 	}
-	c.recordWithCause(kind, e.Error(), e.cause)
+	c.record(kind, e.Error(), e.cause)
 }
 
 // recordEnd records why the connection ends. A peer that only opens a socket leaves no event.
@@ -83,7 +81,7 @@ func (c *conn) recordEnd(err error) {
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, errForced):
 		reason = err.Error()
 	}
-	c.recordWithCause(clientevent.Disconnected, reason, cause)
+	c.record(clientevent.Disconnected, reason, cause)
 }
 
 // isViolation reports whether the code of a connection exception means that the client has broken a rule of the protocol.

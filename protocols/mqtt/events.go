@@ -27,11 +27,8 @@ func (c *conn) recordRefusedRenewal(err error) {
 	login.RefuseRenewal(c.server.node, &c.tap, c.net.RemoteAddr(), c.who(), err)
 }
 
-// record adds a client event. After CONNACK it may be called from any goroutine.
-func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
-
-// recordWithCause adds a client event together with the error that caused it, which may be nil.
-func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
+// record adds a client event with its cause, which may be nil. After CONNACK it may be called from any goroutine.
+func (c *conn) record(kind clientevent.Kind, reason string, cause error) {
 	who := c.who()
 	c.server.node.ClientEvents().AddWithCause(who, c.net.RemoteAddr(), kind, reason, cause)
 	c.tap.Event(who, c.net.RemoteAddr(), kind, reason)
@@ -49,7 +46,7 @@ func (c *conn) recordRefusal(kind clientevent.Kind, topic string, err error) {
 	if topic != "" && !strings.Contains(reason, "'"+topic+"'") {
 		reason = topic[:min(len(topic), maxEventTopic)] + ": " + reason
 	}
-	c.recordWithCause(kind, reason, err)
+	c.record(kind, reason, err)
 }
 
 // recordRefusedConnect records why a CONNECT is refused.
@@ -86,5 +83,5 @@ func (c *conn) recordDisconnect() {
 			Str("vhost", c.identity.Tenant).Stringer("remote", c.net.RemoteAddr()).
 			Msg("MQTT client violated the protocol; the connection is closed")
 	}
-	c.recordWithCause(clientevent.Disconnected, reason, cause)
+	c.record(clientevent.Disconnected, reason, cause)
 }
