@@ -13,6 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
@@ -184,7 +185,9 @@ func dialKafka(s *site, options ...kgo.Opt) *kgo.Client {
 
 func createTopic(s *site, name string) {
 	_, err := kadm.NewClient(dialKafka(s)).CreateTopic(s.t.Context(), 3, -1, nil, name)
-	harness.Must(s.t, err)
+	if !errors.Is(err, kerr.TopicAlreadyExists) { // the client repeats a request that has timed out
+		harness.Must(s.t, err)
+	}
 }
 
 // repeatOnAMQP is like repeat, and gives each call a new connection.
