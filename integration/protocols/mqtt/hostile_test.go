@@ -7,7 +7,9 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"time"
 
+	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -129,7 +131,12 @@ func TestTakeoverStorm(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				defer c.Close()
+				defer func() {
+					// A CONNECT that is still unanswered could take the session from the client below.
+					c.SetReadDeadline(time.Now().Add(harness.Timeout))
+					_, _ = c.Read(make([]byte, 1))
+					c.Close()
+				}()
 
 				if _, err := c.Write(req.Append(nil)); err != nil {
 					t.Error(err)

@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"io"
 	"net"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ import (
 func TestAbandonedConnect(t *testing.T) {
 	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	serves, hangs := a.Leader(), a.Follower()
-	accepted, unavailable := wiretest.Packet(0x20, "\x00\x00"), wiretest.Packet(0x20, "\x00\x03")
+	accepted := wiretest.Packet(0x20, "\x00\x00")
 	h := subscribe311(t, serves)
 	deviceID, patientID := homeClientID(t, serves, "device"), homeClientID(t, serves, "patient")
 	hasty := func(id, topic string) { // a client that merely does not wait for CONNACK is served
@@ -46,7 +47,10 @@ func TestAbandonedConnect(t *testing.T) {
 	device.WantRaw(accepted)
 
 	harness.Must(t, hangs.Continue())
-	abandoned.WantRaw(unavailable)
+	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(clustertest.RecoveryTimeout)))
+	if answer, err := io.ReadAll(abandoned); len(answer) > 0 || err != nil {
+		t.Fatalf("answer to the abandoned CONNECT: got %x and %v, want only a closed connection", answer, err)
+	}
 	patient.WantRaw(accepted)
 	h.has("work/late/2", 1)
 	device.SendRaw(wiretest.Packet(0xc0, ""))
