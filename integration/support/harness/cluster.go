@@ -29,6 +29,7 @@ type ClusterConfig struct {
 	Nodes        int
 	Network      bool // each node in a namespace of its own, so that links can be cut; needs root
 	Faults       bool // run FaultyBinary
+	RealClock    bool // with Faults, run a binary that cannot step its clock, and is built in half the time
 	LoseUnsynced bool // with Faults, a kill discards unsynced writes
 	Guest        bool // guest is the administrator, not ClusterUser; not with Network
 	// DataGroups sets cluster.data_groups; 0 means at least one per node. With 1, Cluster.Leader
@@ -84,6 +85,8 @@ func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 	slow.Skip(t)
 	c := &Cluster{t: t, config: config}
 	switch {
+	case config.Faults && config.RealClock:
+		c.binary = diskFaultsBinary(t)
 	case config.Faults:
 		c.binary = FaultyBinary(t)
 	case config.Binary != "":

@@ -71,6 +71,23 @@ var faultyBinary = sync.OnceValues(func() (string, error) {
 	return buildBroker("trivium.faults", build)
 })
 
+// diskFaultsBinary is like FaultyBinary without clock faults. Those change the time package, so that the standard library
+// and every dependency must be compiled again.
+func diskFaultsBinary(t testing.TB) string {
+	t.Helper()
+	Must(t, recordInputs())
+	path, err := buildWithDiskFaults()
+	Must(t, err)
+	return path
+}
+
+var buildWithDiskFaults = sync.OnceValues(func() (string, error) {
+	if p := os.Getenv("TEST_FAULTY_BIN"); p != "" {
+		return p, nil
+	}
+	return buildBroker("trivium.diskfaults", exec.Command("go", "build", "-tags", "faults"))
+})
+
 // steppedTime returns a go build overlay in which time.Now is offset by the last value
 // passed to TriviumStep. As in a real clock step, the monotonic clock is unaffected.
 func steppedTime(goroot, dir string) (overlay string, err error) {
