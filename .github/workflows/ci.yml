@@ -30,8 +30,11 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: azure/setup-helm@v4
-      - name: Install Node.js, Python and iproute2
-        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 python3-venv iproute2
+      - uses: actions/setup-node@v4 # the version in Debian 12 is too old for the JavaScript clients
+        with:
+          node-version: 22
+      - name: Install Python and iproute2
+        run: apt-get update -qq && apt-get install -y -qq python3 python3-venv iproute2
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}
