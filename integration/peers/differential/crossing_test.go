@@ -39,6 +39,9 @@ func TestCrossingsMatchRabbitMQ(t *testing.T) {
 		}
 	}
 	t.Logf("receipts: %v", counts)
+	if counts[receivedOnBoth] == 0 {
+		t.Error("got no message that was received on both brokers, want some to compare")
+	}
 }
 
 func crossRabbitMQ(t *testing.T) []*crossing {
