@@ -25,6 +25,8 @@ var (
 	only     = flag.String("only", "", "run only the applications whose names match this regular expression")
 )
 
+func onPeer() bool { return *rabbitMQ != "" || *kafka != "" }
+
 // startTimeout lets several JVMs start on a busy machine.
 const startTimeout = 10 * time.Minute
 
@@ -41,6 +43,11 @@ func TestApplicationsComeBack(t *testing.T) {
 			t.Parallel()
 			s, processes := startAll(t, e)
 
+			for _, p := range processes {
+				if p.isSlow {
+					p.sendBacklog()
+				}
+			}
 			e.happen(s)
 			end := time.Now()
 			t.Log("the event ended at", end.Format(time.TimeOnly))
@@ -51,6 +58,10 @@ func TestApplicationsComeBack(t *testing.T) {
 				all.Go(func() { judge(t, e, p, p.check(e, end, reports)) })
 			}
 			all.Wait()
+
+			if !onPeer() {
+				s.wantNoDeliveryLimitReached()
+			}
 		})
 	}
 }
@@ -66,6 +77,9 @@ func startAll(t *testing.T, e event) (*site, []*process) {
 	for _, a := range s.applications() {
 		processes = append(processes, startProcess(s, a))
 	}
+	if len(processes) == 0 {
+		t.Fatalf("no application for this broker matches %q", *only)
+	}
 
 	for _, p := range processes {
 		if err := poll(time.Now().Add(startTimeout), p.hasStarted); err != nil {
@@ -78,12 +92,11 @@ func startAll(t *testing.T, e event) (*site, []*process) {
 // judge fails the test for each failed check that has no excuse. On a peer, it only logs the failed checks, and
 // fails the test for each excuse that the peer does not need.
 func judge(t *testing.T, e event, p *process, failures map[check]error) {
-	onPeer := *rabbitMQ != "" || *kafka != ""
 	excused := excusedChecks(e.name, p.name)
 
 	for c, err := range failures {
 		text := fmt.Sprintf("%s fails the check %q: %v", p.name, c, err)
-		if onPeer || slices.Contains(excused, c) {
+		if onPeer() || slices.Contains(excused, c) {
 			t.Log(text)
 		} else {
 			t.Errorf("%s\n%s", text, p.diagnostics())
@@ -91,7 +104,7 @@ func judge(t *testing.T, e event, p *process, failures map[check]error) {
 	}
 
 	for _, c := range excused {
-		if onPeer && failures[c] == nil {
+		if onPeer() && failures[c] == nil {
 			t.Errorf("%s passes the check %q on the peer, want a failure that justifies its excuse", p.name, c)
 		}
 	}

@@ -11,12 +11,15 @@ const (
 	exclusiveQueue
 	persistentSession
 	cleanSession
+	sharedSubscription // declared as a quorum queue, which has a delivery limit
 	kafkaTopic
 )
 
 func (s source) isDurable() bool { return s != exclusiveQueue && s != cleanSession }
 
-func (s source) isMQTT() bool { return s == persistentSession || s == cleanSession }
+func (s source) isMQTT() bool {
+	return s == persistentSession || s == cleanSession || s == sharedSubscription
+}
 
 // publishing is how an application publishes its reports.
 type publishing int
@@ -33,6 +36,7 @@ type application struct {
 	command string // a file and its arguments
 	jobs    source
 	reports publishing
+	isSlow  bool   // it takes a second for each job, and has a backlog when the event begins
 	hasWill bool   // on each connection it prints CONNACK and retains "online" in status/NAME; its will is "offline"
 	bridge  string // if set, it connects to a Mosquitto that has a bridge of this version
 }
@@ -52,7 +56,8 @@ var applications = []application{
 
 	{name: "paho-311", command: "paho_device.py 4", jobs: persistentSession, reports: confirmed, hasWill: true},
 	{name: "paho-5", command: "paho_device.py 5", jobs: persistentSession, reports: confirmed, hasWill: true},
-	{name: "paho-worker", command: "paho_worker.py", jobs: persistentSession, reports: confirmed},
+	{name: "paho-worker", command: "paho_worker.py", jobs: persistentSession, reports: confirmed, isSlow: true},
+	{name: "paho-shared", command: "paho_worker.py shared", jobs: sharedSubscription, reports: confirmed, isSlow: true},
 	{name: "mqttjs-311", command: "mqttjs_device.js 4", jobs: cleanSession, reports: confirmed, hasWill: true},
 	{name: "mqttjs-5", command: "mqttjs_device.js 5", jobs: cleanSession, reports: confirmed, hasWill: true},
 	{name: "mosquitto-sub-311", command: "mosquitto_sub.sh 311", jobs: cleanSession},
@@ -76,7 +81,7 @@ type excuse struct {
 // excuses are listed in docs/reference/clients.md.
 var excuses = []excuse{
 	// It takes any failure of SaslAuthenticate for a wrong password, even a closed connection or a timeout.
-	{application: "kafkajs", events: []string{"login-outage", "login-outage-with-restart"}, checks: []check{worksAgain}},
+	{application: "kafkajs", events: []string{"login-outage", "login-outage-with-restart"}, checks: []check{receivesAgain}},
 }
 
 func excusedChecks(event, application string) (checks []check) {

@@ -18,7 +18,7 @@ import (
 const (
 	// recoveryTimeout exceeds the longest pause of a library between two attempts, which is Paho's 120 s, and the
 	// time that the slowest worker then needs for its backlog.
-	recoveryTimeout = 5 * time.Minute
+	recoveryTimeout = 6 * time.Minute
 	// willWindow is how long a device's status is watched for a late will.
 	willWindow = 15 * time.Second
 )
@@ -27,7 +27,8 @@ const (
 type check string
 
 const (
-	worksAgain      check = "works again"
+	receivesAgain   check = "receives again"
+	publishesAgain  check = "publishes again"
 	noJobMissing    check = "no job is missing"
 	noReportMissing check = "no report is missing"
 	retainedOnline  check = "retained as online"
@@ -39,8 +40,14 @@ var errExited = errors.New("the process has exited")
 // check waits for the application to recover from an event that ended at end, and returns the failed checks.
 func (p *process) check(e event, end time.Time, reports *journal) map[check]error {
 	failures := map[check]error{}
-	failures[worksAgain] = poll(end.Add(recoveryTimeout), func() error { return p.worksSince(end, reports) })
-	recovered := failures[worksAgain] == nil
+	deadline := end.Add(recoveryTimeout)
+	failures[receivesAgain] = poll(deadline, func() error { return p.receivesSince(end) })
+	if p.reports != never {
+		failures[publishesAgain] = poll(deadline, func() error {
+			return cmp.Or(p.getsConfirmsSince(end), anyAfter(end, "stored report", reports.of(p.name)))
+		})
+	}
+	recovered := failures[receivesAgain] == nil && failures[publishesAgain] == nil
 	if recovered {
 		p.site.t.Logf("%s works again after %v", p.name, time.Since(end).Round(time.Second))
 	}
@@ -63,27 +70,27 @@ func (p *process) check(e event, end time.Time, reports *journal) map[check]erro
 	return failures
 }
 
-func (p *process) hasStarted() error { return p.printsSince(time.Time{}) }
-
-// worksSince returns nil once a job and, if the application publishes, a report from after since have arrived.
-func (p *process) worksSince(since time.Time, reports *journal) error {
-	if err := p.printsSince(since); err != nil || p.reports == never {
-		return err
-	}
-	return anyAfter(since, "stored report", reports.of(p.name))
+func (p *process) hasStarted() error {
+	return cmp.Or(p.receivesSince(time.Time{}), p.getsConfirmsSince(time.Time{}))
 }
 
-func (p *process) printsSince(since time.Time) error {
+func (p *process) receivesSince(since time.Time) error {
 	if p.hasExited() {
 		return errExited
 	}
-
-	err := cmp.Or(
+	return cmp.Or(
 		anyAfter(since, "job confirmed to the test", p.confirmedJobs.of(p.name)),
 		anyAfter(since, "received job", p.printed("received")),
 	)
-	if err != nil || p.reports != confirmed {
-		return err
+}
+
+// getsConfirmsSince also returns nil for a running application that asks for no confirms.
+func (p *process) getsConfirmsSince(since time.Time) error {
+	if p.hasExited() {
+		return errExited
+	}
+	if p.reports != confirmed {
+		return nil
 	}
 	return anyAfter(since, "confirmed report", p.printed("confirmed"))
 }

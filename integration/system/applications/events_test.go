@@ -30,6 +30,7 @@ type event struct {
 
 var events = []event{
 	{name: "restart", nodes: 1, happen: restartInTurn},
+	{name: "long-restart", nodes: 1, happen: stopForOutage},
 	{name: "kill", nodes: 1, happen: func(s *site) { killForOutage(s, s.nodes) }},
 	{name: "disk-alarm", nodes: 1, needs: diskAlarm, happen: holdAlarm},
 	{name: "memory-alarm", nodes: 1, needs: memoryAlarm, happen: holdAlarm},
@@ -50,6 +51,13 @@ func restartInTurn(s *site) {
 		s.start(n)()
 		s.waitHealthy()
 	}
+}
+
+func stopForOutage(s *site) {
+	_, err := s.nodes[0].Terminate()
+	harness.Must(s.t, err)
+	<-time.After(outage)
+	s.start(s.nodes[0])()
 }
 
 func killForOutage(s *site, nodes []node) {

@@ -83,17 +83,19 @@ func (p *process) environment(addresses []string) []string {
 
 // startBridge starts a Mosquitto that forwards the application's jobs and reports, and returns its address.
 func (p *process) startBridge(remote string) string {
-	return harness.StartMosquitto(p.site.t,
-		"connection "+p.name,
-		"address "+remote,
-		"remote_username "+p.site.user,
-		"remote_password "+harness.ClusterPassword,
-		"bridge_protocol_version "+p.bridge,
-		"try_private false", // RabbitMQ lacks this extension
-		"notifications false",
-		"topic jobs/"+p.name+" in 1",
+	config := []string{
+		"connection " + p.name,
+		"address " + remote,
+		"remote_username " + p.site.user,
+		"remote_password " + harness.ClusterPassword,
+		"bridge_protocol_version " + p.bridge,
+		"topic jobs/" + p.name + " in 1",
 		fmt.Sprint("topic reports/# out ", p.site.maxQoS),
-	).MQTT
+	}
+	if onPeer() { // RabbitMQ lacks Mosquitto's extensions for bridges
+		config = append(config, "try_private false", "notifications false")
+	}
+	return harness.StartMosquitto(p.site.t, config...).MQTT
 }
 
 var progressLine = regexp.MustCompile(`(received|confirmed) (?:\S+ )?(\d{13})\n?`)

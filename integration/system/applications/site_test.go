@@ -94,11 +94,12 @@ func (s *site) addresses(jobs source) (addresses []string) {
 	return addresses
 }
 
-// applications returns the selected applications whose protocol the broker has.
+// applications returns the selected applications that the broker supports.
 func (s *site) applications() []application {
 	selected, err := regexp.Compile(*only)
 	harness.Must(s.t, err)
 	return slices.DeleteFunc(slices.Clone(applications), func(a application) bool {
-		return s.addresses(a.jobs)[0] == "" || !selected.MatchString(a.name)
+		isUnsupported := s.addresses(a.jobs)[0] == "" || (a.jobs == sharedSubscription && onPeer())
+		return isUnsupported || !selected.MatchString(a.name)
 	})
 }

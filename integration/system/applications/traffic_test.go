@@ -24,6 +24,7 @@ const (
 	reportQueue = "reports"
 	reportTopic = "kafka-reports"
 	jobInterval = 3 * time.Second
+	backlogJobs = 20
 )
 
 // journal holds the times of messages, by application. It is safe for concurrent use.
@@ -76,6 +77,8 @@ func sendJobs(s *site, a application) *journal {
 		return jobs
 	case quorumQueue:
 		declareQueue(s, a.name, "jobs."+a.name, amqp.Table{"x-queue-type": "quorum"})
+	case sharedSubscription:
+		declareQueue(s, "$share/workers/jobs/"+a.name, "", amqp.Table{"x-queue-type": "quorum"})
 	case celeryQueue:
 		declareQueue(s, a.name, "jobs."+a.name, nil)
 	}
@@ -84,6 +87,21 @@ func sendJobs(s *site, a application) *journal {
 		sendUntilError(func(body string) error { return publish(ctx, ch, "jobs."+a.name, jobMessage(a, body)) })
 	})
 	return jobs
+}
+
+// sendBacklog sends many jobs at once, so that the event meets unacknowledged deliveries.
+func (p *process) sendBacklog() {
+	t := p.site.t
+	ch, disconnect, err := openAMQP(t.Context(), p.site.lastNode().AMQP)
+	harness.Must(t, err)
+	defer disconnect()
+
+	now := time.Now().UnixMilli()
+	for i := range int64(backlogJobs) {
+		body := fmt.Sprint(now + i)
+		harness.Must(t, publish(t.Context(), ch, "jobs."+p.name, jobMessage(p.application, body)))
+		p.confirmedJobs.add(p.name + " " + body)
+	}
 }
 
 func jobMessage(a application, body string) amqp.Publishing {
@@ -154,6 +172,7 @@ func openAMQP(ctx context.Context, address string) (ch *amqp.Channel, disconnect
 	return ch, disconnect, err
 }
 
+// declareQueue declares a durable queue, and binds it to amq.topic unless key is empty.
 func declareQueue(s *site, name, key string, arguments amqp.Table) {
 	ch, disconnect, err := openAMQP(s.t.Context(), s.lastNode().AMQP)
 	harness.Must(s.t, err)
@@ -161,7 +180,9 @@ func declareQueue(s *site, name, key string, arguments amqp.Table) {
 
 	_, err = ch.QueueDeclare(name, true, false, false, false, arguments)
 	harness.Must(s.t, err)
-	harness.Must(s.t, ch.QueueBind(name, key, "amq.topic", false, nil))
+	if key != "" {
+		harness.Must(s.t, ch.QueueBind(name, key, "amq.topic", false, nil))
+	}
 }
 
 // publish publishes to amq.topic, and returns nil once the message is confirmed.

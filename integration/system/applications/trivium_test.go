@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -46,6 +47,17 @@ func (s *site) startTrivium(e event) {
 				t.Error("got no alarm at the end of the outage, want it to last")
 			}
 			free()
+		}
+	}
+}
+
+// wantNoDeliveryLimitReached finds discarded jobs that do not count as missing, because an application has printed them.
+func (s *site) wantNoDeliveryLimitReached() {
+	for i, n := range s.nodes {
+		for line := range strings.SplitSeq(n.Metrics(s.t), "\n") {
+			if strings.Contains(line, `reason="delivery_limit"`) && !strings.HasSuffix(line, " 0") {
+				s.t.Errorf("node %d has the metric %s, want 0", i+1, line)
+			}
 		}
 	}
 }

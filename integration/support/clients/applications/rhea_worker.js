@@ -3,7 +3,6 @@ const rhea = require("rhea");
 
 const { NAME, HOST, PORT, LOGIN, PASSWORD } = process.env;
 const settled = process.argv[2] === "settled";
-rhea.on("error", (error) => console.log(`${error}`));
 
 const connection = rhea.connect({ host: HOST, port: PORT, username: LOGIN, password: PASSWORD });
 connection.open_receiver(`/queues/${NAME}`).on("message", ({ message }) => console.log(`received ${message.body.content}`));
