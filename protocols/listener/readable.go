@@ -27,12 +27,13 @@ func hasInput(fd uintptr) bool {
 	return n > 0 || err != nil
 }
 
-// CanAwaitInput reports whether [AfterInput] supports nc: it must be a plain or TLS
-// connection from a Listener. A read timeout inside a fragmented message would break a
-// WebSocket connection.
-func CanAwaitInput(nc net.Conn) bool {
-	_, webSocket := nc.(*wsConn)
-	return !webSocket && socketOf(nc) != nil
+// CanAwaitInput reports whether [AfterInput] supports nc, which must be from a Listener.
+func CanAwaitInput(nc net.Conn) bool { return socketOf(nc) != nil }
+
+// IsWebSocket reports whether nc is a WebSocket connection, whose socket may receive pings that Read does not return.
+func IsWebSocket(nc net.Conn) bool {
+	_, ok := nc.(*wsConn)
+	return ok
 }
 
 // AfterInput calls fn once, on a new goroutine, when the socket of nc has input or is closed, or
@@ -43,6 +44,9 @@ func CanAwaitInput(nc net.Conn) bool {
 // have ended with a timeout. The next Read reports any error. Only one call may be pending.
 // It frees the empty read buffers of TLS, so no Read may run during the call.
 func AfterInput(nc net.Conn, fn func()) {
+	if ws, ok := nc.(*wsConn); ok {
+		nc = ws.Conn
+	}
 	if secure, ok := nc.(*tlsConn); ok {
 		tlsbuffer.Release(secure.Conn)
 	}

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"bufio"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -219,6 +220,8 @@ type wsConn struct {
 	in    *bufio.Reader // which ws reads from
 
 	message     io.Reader   // the message being read
+	unread      uint64      // payload bytes left in its current frame
+	final       bool        // that frame is its last
 	readErr     error       // permanent read error
 	writeClosed atomic.Bool // set by CloseWrite; further input is only drained
 
@@ -259,6 +262,7 @@ func (c *wsConn) Read(b []byte) (int, error) {
 		}
 
 		n, err := c.message.Read(b)
+		c.unread -= uint64(n)
 		if err == io.EOF {
 			c.message, err = nil, nil
 		}
@@ -333,46 +337,83 @@ func (c *wsConn) CloseWrite() error {
 
 // Bits and sizes of a frame header (RFC 6455, 5.2).
 const (
-	finalFrame  = 0x80
-	frameKind   = 0x7f // with the reserved bits
-	pingFrame   = 0x9
-	pongFrame   = 0xa
-	maskedFrame = 0x80
-	smallHead   = 2 + 4 // including the mask, for payloads of up to 125 bytes
-	maxControl  = 125
+	finalFrame        = 0x80
+	frameKind         = 0x7f // with the reserved bits
+	continuationFrame = 0x0
+	closeFrame        = 0x8
+	pingFrame         = 0x9
+	pongFrame         = 0xa
+	maskedFrame       = 0x80
+	smallHead         = 2 + 4 // including the mask, for payloads of up to 125 bytes
+	maxControl        = 125
 )
 
-// awaitInput blocks until the websocket package can read without blocking: a frame header
-// between messages, one byte within a message. A timeout inside that package breaks the
-// connection permanently, while a timeout here does not. Pings between messages are
-// answered here, because the package would block after handling them.
+// awaitInput blocks until the websocket package can read without blocking. A timeout inside that package breaks the
+// connection permanently, while a timeout here does not. Pings, pongs and empty fragments are handled here, because the
+// package would block after handling them.
 func (c *wsConn) awaitInput() error {
-	if c.message != nil {
+	if c.unread > 0 {
 		_, err := c.peek(1)
 		return err
 	}
-	for {
-		b, err := c.peek(2)
-		if len(b) < 2 {
-			return err
-		}
-
-		size := int(b[1] &^ maskedFrame)
-		if kind := b[0] & frameKind; (kind != pingFrame && kind != pongFrame) || b[0]&finalFrame == 0 ||
-			b[1]&maskedFrame == 0 || size > maxControl {
-			_, err = c.peek(headSize(b[1]))
-			return err
-		}
-
-		b, err = c.peek(smallHead + size)
-		if len(b) < smallHead+size {
-			return err
-		}
-		if c.readErr = c.control(b[0]&frameKind, b[2:smallHead], b[smallHead:]); c.readErr != nil {
-			return c.readErr
-		}
-		_, _ = c.in.Discard(smallHead + size) // already buffered, so it cannot fail
+	if c.final {
+		c.message = nil
 	}
+
+	for {
+		b, err := c.peekFrame()
+		if b == nil {
+			return err
+		}
+
+		kind, size := b[0]&frameKind, payloadSize(b)
+		final, masked := b[0]&finalFrame != 0, b[1]&maskedFrame != 0
+		isPingOrPong := (kind == pingFrame || kind == pongFrame) && final && headSize(b[1]) == smallHead
+		isEmptyFragment := kind == continuationFrame && !final && masked && size == 0 && c.message != nil
+		switch {
+		case isPingOrPong:
+			if c.readErr = c.control(kind, b[2:smallHead], b[smallHead:]); c.readErr != nil {
+				return c.readErr
+			}
+		case !isEmptyFragment:
+			c.unread, c.final = size, final
+			return nil
+		}
+		_, _ = c.in.Discard(len(b)) // already buffered, so it cannot fail
+	}
+}
+
+// peekFrame waits for what the websocket package reads of the next frame in one step: the head, with the payload of a
+// control frame or the first byte of a continuation. Its results are those of peek.
+func (c *wsConn) peekFrame() ([]byte, error) {
+	b, err := c.peek(2)
+	if b == nil {
+		return nil, err
+	}
+	b, err = c.peek(headSize(b[1]))
+	if b == nil {
+		return nil, err
+	}
+
+	switch kind, size := b[0]&frameKind, payloadSize(b); {
+	case kind == continuationFrame && size > 0:
+		return c.peek(len(b) + 1)
+	case kind >= closeFrame && size <= maxControl:
+		return c.peek(len(b) + int(size))
+	}
+	return b, nil
+}
+
+// payloadSize returns the payload length in the complete head of a frame.
+func payloadSize(head []byte) uint64 {
+	size := head[1] &^ maskedFrame
+	switch size {
+	case 126:
+		return uint64(binary.BigEndian.Uint16(head[2:]))
+	case 127:
+		return binary.BigEndian.Uint64(head[2:])
+	}
+	return uint64(size)
 }
 
 // control unmasks and answers a ping, and ignores a pong.
@@ -401,12 +442,15 @@ func headSize(b byte) int {
 	return n
 }
 
-// peek waits for n bytes. It returns only timeout errors; the next read reports all
-// others.
+// peek waits for n bytes, and returns nil if they do not come. It returns only timeout errors; the next read reports
+// all others.
 func (c *wsConn) peek(n int) ([]byte, error) {
 	b, err := c.in.Peek(n)
-	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-		return b, err
+	if err == nil {
+		return b, nil
 	}
-	return b, nil
+	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
+		return nil, err
+	}
+	return nil, nil
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -373,5 +374,38 @@ func TestWebSocketWithoutAPathAcceptsAny(t *testing.T) {
 		if _, _, status := upgrade(t, l, path, nil, "mqtt"); status != http.StatusSwitchingProtocols {
 			t.Errorf("status for %s: got %d, want 101", path, status)
 		}
+	}
+}
+
+func TestWebSocketCanBecomeIdleAfterEveryByte(t *testing.T) {
+	server, client, _ := upgrade(t, web(t, WebSocket{}), "/mqtt", nil, "mqtt")
+	long := strings.Repeat("c", 126)
+	sent := slices.Concat(
+		frame(0x02, []byte("ab")), frame(0x09|fin, []byte("ping")), frame(0x00, nil), frame(0x00|fin, []byte(long)),
+		frame(0x02, nil), frame(0x0a|fin, nil), frame(0x00, []byte("de")), frame(0x00|fin, nil),
+		frame(0x02|fin, nil), frame(0x02|fin, []byte("f")), frame(0x08|fin, normalClosure),
+	)
+
+	var got bytes.Buffer
+	var readErr error
+	for _, b := range sent {
+		arrived := make(chan struct{})
+		_ = server.SetReadDeadline(time.Time{})
+		AfterInput(server, func() { close(arrived) })
+		if _, err := client.NetConn().Write([]byte{b}); err != nil {
+			t.Fatal(err)
+		}
+		<-arrived
+
+		_ = server.SetReadDeadline(time.Now().Add(time.Millisecond))
+		_, readErr = got.ReadFrom(server)
+	}
+	if readErr != nil { // a slow machine has missed the last deadline
+		_ = server.SetReadDeadline(time.Now().Add(time.Minute))
+		_, readErr = got.ReadFrom(server)
+	}
+
+	if want := "ab" + long + "def"; got.String() != want || readErr != nil {
+		t.Errorf("stream: got %q and error %v, want %q", got.String(), readErr, want)
 	}
 }

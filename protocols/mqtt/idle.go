@@ -121,8 +121,8 @@ func (c *conn) readTimedOut() error {
 	}
 
 	// A part of a TLS record counts as input, but a WebSocket ping does not.
-	canAwait := listener.CanAwaitInput(c.net)
-	if received := listener.Received(c.net); received != c.inputBytes && (canAwait || c.reader.Buffered() > 0) {
+	mayBePing := listener.IsWebSocket(c.net) && c.reader.Buffered() == 0
+	if received := listener.Received(c.net); received != c.inputBytes && !mayBePing {
 		c.inputBytes = received
 		c.lastInput = time.Now()
 	}
@@ -132,6 +132,7 @@ func (c *conn) readTimedOut() error {
 		return newError(wire.KeepAliveTimeout, "keep alive timeout")
 	}
 
+	canAwait := listener.CanAwaitInput(c.net)
 	if canAwait {
 		if again := c.trimPublisher(); !again.IsZero() && (deadline.IsZero() || again.Before(deadline)) {
 			deadline = again
