@@ -21,7 +21,7 @@ func TestTwoEndpointsCannotShareAClientID(t *testing.T) {
 		return object{"src-uri": "mqtt://gw@peer.invalid?client_id=" + id, "src-topic": "down/#", "dest-protocol": "mqtt"}
 	}
 	up := func(id string) object {
-		return object{"src-protocol": "mqtt", "src-topic": "up/#", "dest-uri": "mqtt://gw@PEER.invalid:1883?client_id=" + id}
+		return object{"src-protocol": "mqtt", "src-topic": "up/#", "dest-uri": "mqtt://other@PEER.invalid:1883?client_id=" + id}
 	}
 	both := func(downID, upID string) object {
 		return shovelFile(vhost, map[string]object{"down": down(downID), "up": up(upID)})
@@ -37,6 +37,10 @@ func TestTwoEndpointsCannotShareAClientID(t *testing.T) {
 	apply(both("a", "b"))
 	a.refused("client_id", "PUT", "parameters/shovel/"+vhost+"/up", object{"value": up("a")})
 	apply(both("b", "a"))
+
+	otherVhost := up("b")
+	otherVhost["dest-uri"] = "mqtt://site%3Agw@peer.invalid?client_id=b"
+	a.Must(t, "PUT", "parameters/shovel/"+vhost+"/up", object{"value": otherVhost})
 }
 
 func TestStatusNamesATakeover(t *testing.T) {

@@ -72,8 +72,9 @@ func CheckSource(state *catalog.State, next *Spec) error {
 	return topology.CheckCollectorName(state, e.Tenant, ownName(next), next.key())
 }
 
-// mqttClient is what another broker knows an MQTT session by, within one tenant's shovels.
-type mqttClient struct{ tenant, host, port, login, id string }
+// mqttClient is what another broker knows an MQTT session by, within one tenant's shovels. The users of a broker
+// share its client IDs, unless their logins have the form "vhost:user" with different vhosts.
+type mqttClient struct{ tenant, host, port, vhost, id string }
 
 var defaultMQTTPorts = map[string]string{"mqtt": "1883", "mqtts": "8883"}
 
@@ -85,7 +86,9 @@ func (s *Spec) clientsOf(e *Endpoint) (list []mqttClient) {
 	for _, uri := range e.URIs {
 		if u, err := ParseURI(uri); err == nil && u.Query().Get(ParameterClientID) != "" {
 			host, port := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), defaultMQTTPorts[u.Scheme])
-			list = append(list, mqttClient{s.Tenant, host, port, u.User.Username(), u.Query().Get(ParameterClientID)})
+			login := u.User.Username()
+			vhost := login[:max(0, strings.LastIndexByte(login, ':'))]
+			list = append(list, mqttClient{s.Tenant, host, port, vhost, u.Query().Get(ParameterClientID)})
 		}
 	}
 	return list
@@ -94,7 +97,7 @@ func (s *Spec) clientsOf(e *Endpoint) (list []mqttClient) {
 // ClientIDs finds endpoints that would take over each other's MQTT session. Its values are the names of shovels.
 type ClientIDs map[mqttClient]string
 
-// Add adds the endpoints of a shovel. It returns CodePrecondition if one of them has the tenant, host, port, login and
+// Add adds the endpoints of a shovel. It returns CodePrecondition if one of them has the tenant, host, port, vhost and
 // client ID of an endpoint that was added before.
 func (ids ClientIDs) Add(spec *Spec) error {
 	for _, e := range []*Endpoint{&spec.Source, &spec.Target} {
