@@ -71,6 +71,13 @@ func (b *blockedBudget) reserve(tenant string, n int) bool {
 	return true
 }
 
+// charge takes n bytes for a tenant, even if they are not free.
+func (b *blockedBudget) charge(tenant string, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.add(tenant, n)
+}
+
 func (b *blockedBudget) release(tenant string, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -96,7 +103,7 @@ func (c *conn) awaitAlarmEnd(size int) bool {
 
 	budget := &c.server.blocked
 	reserved := budget.reserve(c.identity.Tenant, memory)
-	if !reserved && c.out.wouldAbandonJobs() {
+	if !reserved && c.out.holdsQoS2Jobs() {
 		budget = &c.server.blockedWorkers
 		reserved = budget.reserve(c.identity.Tenant, memory)
 	}
@@ -215,24 +222,29 @@ func (c *conn) endBlocked(reason error) {
 	c.end(wire.Success, "", reason)
 }
 
-// wouldAbandonJobs reports whether closing the connection would lose deliveries of a shared subscription; see abandon.
-func (s *sender) wouldAbandonJobs() bool {
+// holdsQoS2Jobs reports whether closing the connection could repeat QoS 2 deliveries; see putBackShared.
+func (s *sender) holdsQoS2Jobs() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.win.slots, isQoS2Job)
+}
 
-	return slices.ContainsFunc(s.win.slots, func(e slot) bool {
-		return e.id != 0 && e.qos == 2 && !e.persisted && e.stage == sent && e.subscriber.usesWindow()
-	})
+// isQoS2Job reports whether e is a delivery of a shared subscription that awaits PUBREC and ends with the connection.
+func isQoS2Job(e slot) bool {
+	return e.id != 0 && e.qos == 2 && !e.persisted && e.stage == sent && e.subscriber.usesWindow()
 }
 
 // putBackShared requeues the deliveries of shared subscriptions without counting them as failed, because their
-// acknowledgements may lie behind the blocked publish. Those sent with QoS 2 belong to the session; see abandon.
+// acknowledgements may lie behind the blocked publish. Those that a persistent session got with QoS 2 stay with it.
+//
+// For other QoS 2 deliveries this departs from 4.8.2-5. Most clients hand a message to the application at PUBREL, which
+// was not sent, so a worker that reconnects during an alarm would otherwise discard its whole queue.
 func (s *sender) putBackShared() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for _, e := range s.win.slots {
-		if e.id != 0 && e.qos == 1 && e.subscriber.usesWindow() {
+		if isQoS2Job(e) || (e.id != 0 && e.qos == 1 && e.subscriber.usesWindow()) {
 			e.subscriber.consumer.Settle(kernel.PutBack, e.partition, e.offset, e.offset)
 		}
 	}

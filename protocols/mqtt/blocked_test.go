@@ -124,14 +124,12 @@ func TestOneTenantCannotUseUpTheBlockedBudget(t *testing.T) {
 	}
 }
 
-func TestLastQoS0StatusIsPublishedAfterTheAlarm(t *testing.T) {
+func TestLastQoS0StatusOutlastsAnAlarmBeyondTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, p, endAlarm := blockedPeer(t, Limits{})
-		for _, status := range []string{"starting", "online"} {
-			packet := publishPacket(wire.V5, 0, 0, "status", status)
-			packet[0] |= 1 // RETAIN
-			p.send(packet)
-		}
+		r.srv.blocked.reserve("fleet", r.srv.limits.BlockedTotal)
+		p.send(statusPacket(0, "starting"))
+		p.send(statusPacket(0, "online"))
 		p.subscribe(wire.Filter{Name: "commands"})
 		synctest.Wait()
 
@@ -160,4 +158,63 @@ func TestWorkerWithQoS2JobsWaitsBeyondTheBudget(t *testing.T) {
 
 		p.wantAck(wire.Puback, 1, wire.Success)
 	})
+}
+
+func statusPacket(qos byte, status string) []byte {
+	packet := publishPacket(wire.V5, qos, 1, "status", status)
+	packet[0] |= 1 // RETAIN
+	return packet
+}
+
+func TestQoS2JobsOfABlockedConnectionReturnToTheirQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, p, _ := blockedPeer(t, Limits{})
+		p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2})
+		synctest.Wait()
+		jobs, job := r.consumer("a", "$share/g/t"), rec("t", "job", "mq.qos", "2")
+		jobs.deliver(t, 0, false, job, job)
+		p.wantPublish("job", 2, 1, false)
+		p.wantPublish("job", 2, 2, false)
+
+		p.send(publishPacket(wire.V5, 1, 1, "results", "r"))
+		p.ack(wire.Pubrec, 1, wire.Success)
+		_ = p.c.Close()
+		r.wg.Wait()
+
+		if got := jobs.settled; len(got) != 2 || !got[0].putBack || !got[1].putBack {
+			t.Errorf("settlements: got %+v, want both jobs put back", got)
+		}
+	})
+}
+
+func TestWillReplacesTheStatusThatAnAlarmLeftStale(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		last     []byte
+		wantWill bool
+	}{
+		{"status with QoS 0", statusPacket(0, "stopped"), true},
+		{"status with QoS 1", statusPacket(1, "stopped"), true},
+		{"reading", publishPacket(wire.V5, 1, 1, "readings", "21"), false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, p, endAlarm := blockedPeer(t, Limits{})
+			endAlarm()
+			p.send(statusPacket(0, "online"))
+			p.quiet()
+			r.node.mu.Lock()
+			r.node.alarms.Disk.On = true
+			r.node.mu.Unlock()
+
+			p.send(wire.AppendDisconnect(c.last, wire.V5, wire.Success, ""))
+			synctest.Wait()
+			_ = p.c.Close()
+			r.wg.Wait()
+
+			all := r.node.messages()
+			if got := string(all[len(all)-1].rec.Value) == "offline"; got != c.wantWill {
+				t.Errorf("will after a %s and DISCONNECT: got %v, want %v", c.name, got, c.wantWill)
+			}
+		})
+	}
 }

@@ -26,8 +26,8 @@ const (
 	linger    = time.Second
 	// lastWrite is the write timeout for the remaining output of a closing connection.
 	lastWrite = 5 * time.Second
-	// lastWriteIfSlow replaces lastWrite for a slow subscriber, which would otherwise rarely get to read why it was
-	// disconnected.
+	// lastWriteIfSlow replaces lastWrite for a slow subscriber, which would otherwise rarely get to read the messages
+	// that were already sent.
 	lastWriteIfSlow = 30 * time.Second
 )
 
@@ -57,6 +57,8 @@ type conn struct {
 	wasIdle         bool // the connection has been idle at least once
 	waitTimedOut    bool // the wait for a leader timed out
 	endedBlocked    bool // the connection has ended while a publish was blocked by an alarm
+	statusPublished bool // the connection has published a status; see status.go
+	statusPending   bool // an alarm has kept its last status from being published
 
 	*readerState                                    // nil while the connection is idle
 	cancelReader atomic.Pointer[context.CancelFunc] // cancels readerState.ctx; for any goroutine
@@ -346,11 +348,11 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	_ = c.net.SetReadDeadline(past)
 }
 
-// announces reports whether an MQTT 5 client is told the code with which its connection ends. A shutdown, an outage or an
-// alarm only closes the socket, because libmosquitto does not reconnect after a DISCONNECT.
+// announces reports whether an MQTT 5 client is told the code with which its connection ends. A shutdown, an outage, an
+// alarm or a full buffer only closes the socket, because libmosquitto does not reconnect after a DISCONNECT.
 func (c *conn) announces(code wire.Code) bool {
 	outage := code == wire.UnspecifiedError && c.noLeader.Load()
-	passing := outage || code == wire.ServerBusy || code == wire.ServerShuttingDown
+	passing := outage || code == wire.ServerBusy || code == wire.ServerShuttingDown || c.out.overflowed.Load()
 	return code != wire.Success && !passing
 }
 
@@ -384,7 +386,7 @@ func (c *conn) teardown() {
 		}
 		c.out.returnUnsent()
 		takeover.beforeDetach()
-		e := session.Ending{Expiry: c.expiry, Reason: *c.reason.Load(), DropWill: c.cleanDisconnect, State: c.resumeState()}
+		e := session.Ending{Expiry: c.expiry, Reason: *c.reason.Load(), DropWill: c.dropsWill(), State: c.resumeState()}
 		if c.cleanDisconnect {
 			e.Reason = reasonDisconnect
 		}

@@ -568,3 +568,14 @@ func TestShutdownAwaitsCommits(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestRefusingConnackKeepsTheMaximumPacketSize(t *testing.T) {
+	req := v5("too long")
+	req.MaximumPacketSize = 20
+
+	_, answer := newRig(t, Limits{ClientID: 1}).connect(req)
+
+	if answer.Code != wire.ClientIDNotValid || answer.Reason != "" {
+		t.Errorf("CONNACK: got 0x%02x %q, want 0x85 without a reason", answer.Code, answer.Reason)
+	}
+}

@@ -148,6 +148,9 @@ func (c *conn) refuseConnect(req *wire.ConnectRequest, err error) error {
 			return err
 		}
 	}
+	if limit := int64(req.MaximumPacketSize); limit > 0 && int64(len(answer.Append(nil))) > limit {
+		answer.Reason = "" // 3.2.2-19
+	}
 	if c.version != 0 {
 		c.out.packet(answer.Append(nil))
 	}

@@ -168,7 +168,13 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 	opt.Sporadic = c.isSporadic()
 	opt.Unconfirmed = m.QoS == 0
 	c.kept.used = true
-	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
+
+	matched, err = c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
+	if opt.WillTopic && err == nil {
+		c.statusPublished = true
+		c.statusPending = false
+	}
+	return matched, err
 }
 
 // reservedTopic reports the names that clients may not publish to.

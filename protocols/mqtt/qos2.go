@@ -231,6 +231,11 @@ func (c *conn) pubrec(body []byte) error {
 		return nil
 	}
 
+	if c.endedBlocked && !refused && isQoS2Job(*e) { // PUBREL cannot follow; see putBackShared
+		s.unlock()
+		return nil
+	}
+
 	s.win.markSent(e) // the client received it on an earlier connection
 	d := *e
 	switch {

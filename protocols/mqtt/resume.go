@@ -59,6 +59,9 @@ func (c *conn) abandon() {
 	s.mu.Lock()
 	var list []slot
 	for _, e := range s.win.slots {
+		if c.endedBlocked && isQoS2Job(e) {
+			continue // see putBackShared
+		}
 		if e.id != 0 && e.qos == 2 && !e.persisted && e.stage == sent && e.subscriber.consumer != nil {
 			list = append(list, e)
 		}

@@ -147,7 +147,7 @@ type Server struct {
 	queued           *account.Pool  // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *account.Input // bytes of Limits.InTotal
 	blocked          blockedBudget  // bytes of Limits.BlockedTotal
-	blockedWorkers   blockedBudget  // an eighth more, for connections whose close would lose jobs
+	blockedWorkers   blockedBudget  // an eighth more, for connections whose close could repeat QoS 2 jobs
 	// keptPublishers is the budget for the publishers that idle connections keep. When it is used up, a connection
 	// creates a new publisher for each message.
 	keptPublishers   *account.Pool

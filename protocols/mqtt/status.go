@@ -9,8 +9,13 @@ import (
 // QoS 0 publishes but only postpones wills, which would leave a device that has reconnected "offline". So a connection
 // holds its last QoS 0 status until the alarm ends. Unlike a blocked publish, a held status delays nothing behind it.
 
-// heldStatusBytes is the estimated memory of a held status beyond its packet.
-const heldStatusBytes = 512
+const (
+	// heldStatusBytes is the estimated memory of a held status beyond its packet.
+	heldStatusBytes = 512
+	// smallStatus is the packet size up to which a status is held even beyond the budget. It adds little to the memory
+	// of its connection.
+	smallStatus = 512
+)
 
 var errStatusObsolete = kernel.NewError(kernel.CodePressure, "the status was replaced or its connection ended during an alarm")
 
@@ -23,8 +28,15 @@ type heldStatus struct {
 // replaces the held one.
 func (c *conn) holdStatus(qos byte, size int) bool {
 	c.releaseStatus(errStatusObsolete)
+	c.statusPending = c.resourceAlarm()
+	if qos > 0 || !c.statusPending {
+		return false
+	}
+
 	bytes := heldStatusBytes + size
-	if qos > 0 || !c.resourceAlarm() || !c.server.blocked.reserve(c.identity.Tenant, bytes) {
+	if size <= smallStatus {
+		c.server.blocked.charge(c.identity.Tenant, bytes)
+	} else if !c.server.blocked.reserve(c.identity.Tenant, bytes) {
 		return false
 	}
 
@@ -32,6 +44,13 @@ func (c *conn) holdStatus(qos byte, size int) bool {
 	c.status.Store(&heldStatus{c.in, bytes})
 	c.in = inbound{now: c.in.now}
 	return true
+}
+
+// dropsWill reports whether the end of the connection discards its will. A DISCONNECT does not if the status before it
+// was lost to an alarm, because only the will can then replace the connection's earlier "online".
+func (c *conn) dropsWill() bool {
+	statusIsStale := c.statusPublished && c.statusPending
+	return c.cleanDisconnect && !statusIsStale
 }
 
 // statusIsDue reports whether a held status can be published. Like checkOpen, it must follow a change of the read deadline.

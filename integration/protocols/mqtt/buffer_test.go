@@ -85,7 +85,7 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 		for i := range int(req.ReceiveMaximum) {
 			wantPadded(t, sub.Message(), i)
 		}
-		sub.WantEnd(wire.QuotaExceeded)
+		sub.WantEnd(wire.Success) // libmosquitto does not reconnect after a DISCONNECT
 		wait.AtLeast(t, "the buffered messages to be counted", 1<<20/8000, func() int {
 			return subAt.Discards(t)["slow_subscriber"]
 		})
