@@ -51,6 +51,7 @@ func (q *commitQueue) run(c *conn) {
 		writes.SetLimit(maxPending)
 		for group, commits := range round {
 			writes.Go(func() error {
+				commits = forwardCommits(c, commits)
 				for len(commits) > 0 {
 					commits = storeCommits(c, group, commits)
 				}

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"errors"
 	"net"
 	"slices"
@@ -162,6 +163,54 @@ func TestQueuedCommitsAreStoredAfterTheClientCloses(t *testing.T) {
 
 		if got, _ := c.node.Offsets(t.Context(), "g"); len(got) != 1 || got[0].Offset != 2 {
 			t.Errorf("stored offsets: got %+v, want the offset 2", got)
+		}
+	})
+}
+
+// formerCoordinator is a node that forwards to the server of a committer.
+type formerCoordinator struct {
+	*fakeNode
+	to *committer
+}
+
+func (formerCoordinator) Coordinate(string) (consumergroup.Epoch, context.Context, error) {
+	return consumergroup.Epoch{}, nil, errors.New("not the coordinator")
+}
+
+func (n formerCoordinator) Forward(ctx context.Context, id kernel.Identity, host string, frame []byte) ([]byte, error) {
+	client, err := n.to.node.Connect(id, kernel.ConnectionInfo{}, func(error) {})
+	if err != nil {
+		return nil, err
+	}
+	return n.to.server.handleForwarded(ctx, client, host, frame)
+}
+
+func TestForwardedCommitsShareASyncAndGetTheirOwnErrors(t *testing.T) {
+	runCommitter(t, func(t *testing.T, c *committer) {
+		services := c.node.node()
+		services.groups = formerCoordinator{c.node.fakeNode, c}
+		s, err := newServer(services, Config{NodeID: 4})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = s.Shutdown(t.Context()) })
+		c.peer = pipeTo(t, s)
+
+		for i, partition := range []int32{0, 0, 9, 0, 0} {
+			c.commit(partition, int64(10-i))
+		}
+		c.send(&kmsg.OffsetCommitRequest{
+			Version:  7,
+			Group:    "g",
+			MemberID: "fenced",
+			Topics:   []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1)}},
+		})
+		synctest.Wait()
+		c.sync(nil, nil)
+
+		c.expect(c.num, 0, 0, kerr.UnknownTopicOrPartition.Code, 0, 0, kerr.UnknownMemberID.Code)
+		if got, _ := c.node.Offsets(t.Context(), "g"); len(got) != 1 || got[0].Offset != 6 {
+			t.Errorf("stored offsets: got %+v, want the offset 6", got)
 		}
 	})
 }

@@ -317,7 +317,7 @@ func (c *conn) handle(frame []byte) error {
 	if err != nil {
 		return err
 	}
-	if forwarded(h.key) && c.forward(h.key, frame, r) {
+	if forwarded(h.key) && h.key != keyOffsetCommit && c.forward(h.key, frame, r) { // see forwardCommits
 		return nil
 	}
 

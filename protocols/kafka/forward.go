@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -29,8 +30,6 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 		return false
 	}
 
-	c.commits.wait() // those that arrived while this node was the coordinator
-
 	timeout := 2 * leaderWaitTimeout
 	if key == keyJoinGroup || key == keySyncGroup {
 		timeout = idleTimeout // the coordinator enforces the rebalance timeout
@@ -43,6 +42,62 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 		r.sendRaw(response)
 	}
 	return err == nil
+}
+
+// forwardCommits passes the queued commits of a group to the coordinator on another node, and returns those that the
+// local handler must answer. Clients stay with a node after the coordinator has moved, so these commits must share syncs
+// too. Consecutive ones of a member therefore become one request, whose response has an entry for each of their topics.
+func forwardCommits(c *conn, commits []*offsetCommit) (rest []*offsetCommit) {
+	if _, code := c.coordinate(); code == 0 || c.net == nil {
+		return commits
+	}
+
+	for len(commits) > 0 {
+		merged := *commits[0].req
+		merged.Topics = slices.Clone(merged.Topics)
+		taken := 1
+		for ; taken < len(commits) && commits[taken].mayJoin(&merged); taken++ {
+			merged.Topics = append(merged.Topics, commits[taken].req.Topics...)
+		}
+
+		topics, err := askToCommit(c, &merged)
+		if err != nil || len(topics) != len(merged.Topics) {
+			break
+		}
+
+		for _, commit := range commits[:taken] {
+			n := len(commit.req.Topics)
+			commit.reply.send(&kmsg.OffsetCommitResponse{Version: merged.Version, Topics: topics[:n]})
+			topics = topics[n:]
+		}
+		commits = commits[taken:]
+	}
+	return commits
+}
+
+// mayJoin reports whether a commit is small, and is checked like req. The slots of a connection limit the size of all those.
+func (commit *offsetCommit) mayJoin(req *kmsg.OffsetCommitRequest) bool {
+	own := commit.req
+	sameMember := own.MemberID == req.MemberID && value(own.InstanceID) == value(req.InstanceID)
+	return sameMember && own.Generation == req.Generation && own.Version == req.Version && commit.reply.slots < requestSlots
+}
+
+// askToCommit returns the answers of the coordinator on another node.
+func askToCommit(c *conn, req *kmsg.OffsetCommitRequest) ([]kmsg.OffsetCommitResponseTopic, error) {
+	ctx, cancel := context.WithTimeout(c.drain, 2*leaderWaitTimeout)
+	defer cancel()
+
+	const sizeBytes = 4
+	frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizeBytes:]
+	encoded, err := c.srv.node.groups.Forward(ctx, c.client.Identity(), c.host, frame)
+	if err != nil {
+		return nil, err
+	}
+
+	resp := kmsg.OffsetCommitResponse{Version: req.Version}
+	headerBytes := len(appendHeader(nil, 0, resp.IsFlexible())) - sizeBytes
+	err = resp.ReadFrom(encoded[min(headerBytes, len(encoded)):])
+	return resp.Topics, err
 }
 
 // hostAddr parses a client host in Kafka's form, "/10.0.0.1". It returns nil for other input.
