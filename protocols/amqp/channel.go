@@ -281,9 +281,6 @@ func (ch *channel) execute(m wire.Method, payload []byte) error {
 	return ch.dispatchUntilAnswered(m)
 }
 
-// unansweredTimeout is how long a method waits for a permission. It is limited because acks wait behind the method.
-const unansweredTimeout = 30 * time.Second
-
 // dispatchUntilAnswered repeats a method whose permission cannot be checked, if closing the connection would end consumers.
 func (ch *channel) dispatchUntilAnswered(m wire.Method) error {
 	begin := time.Now()
@@ -294,7 +291,7 @@ func (ch *channel) dispatchUntilAnswered(m wire.Method) error {
 			return err
 		}
 
-		mayWait := m.ID() != wire.IDTxCommit && ch.c.holdsDeliveries() && time.Since(begin) < unansweredTimeout
+		mayWait := ch.c.holdsDeliveries() && time.Since(begin) < flow.UnansweredTimeout
 		if !mayWait {
 			return err
 		}

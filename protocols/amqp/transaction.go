@@ -3,6 +3,7 @@ package amqp
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -10,8 +11,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // This file implements transactions, with RabbitMQ's guarantees (https://www.rabbitmq.com/docs/semantics). Publishes
@@ -244,14 +247,14 @@ func (tx *transaction) close() {
 
 // commit applies b, and leaves in b.acks the acks that it has not applied.
 func (tx *transaction) commit(b *txBuffer) error {
-	if err := tx.checkDestinations(b.publishes); err != nil {
+	if err := tx.untilAnswered(func() error { return tx.checkDestinations(b.publishes) }); err != nil {
 		return err
 	}
 
 	for i := range b.publishes {
 		p := &b.publishes[i]
 		more := i+1 < len(b.publishes) && b.publishes[i+1].method == p.method
-		if err := tx.publish(p, more, b.followsHeld); err != nil {
+		if err := tx.untilAnswered(func() error { return tx.publish(p, more, b.followsHeld) }); err != nil {
 			return err
 		}
 	}
@@ -261,6 +264,16 @@ func (tx *transaction) commit(b *txBuffer) error {
 		return err
 	}
 	return tx.commitAcks(b)
+}
+
+// untilAnswered repeats a step of a commit while its permission cannot be checked. A failed commit would close the
+// channel with its consumers, which clients do not recover.
+func (tx *transaction) untilAnswered(step func() error) error {
+	for {
+		if err := step(); !errors.Is(err, access.ErrUnanswered) || !kernel.Sleep(tx.ctx, flow.UnansweredPause) {
+			return err
+		}
+	}
 }
 
 // load parses a buffered publish into props and builds its record in tx.rec. addPublish

@@ -3,10 +3,12 @@ package amqp10
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // Error conditions (sections 2.8.15 to 2.8.18).
@@ -82,12 +84,30 @@ type sessionError struct{ cause *wire.Error }
 
 func (e sessionError) Error() string { return e.cause.Error() }
 
+// untilAnswered repeats a request while its permission cannot be checked, for at most flow.UnansweredTimeout.
+func (c *conn) untilAnswered(request func() error) error {
+	begin := time.Now()
+	for {
+		err := request()
+		if !errors.Is(err, access.ErrUnanswered) || time.Since(begin) >= flow.UnansweredTimeout {
+			return err
+		}
+
+		c.flush()
+		if ended := c.in.Park(nil, flow.UnansweredPause); ended != nil {
+			c.closeIfUnanswered(err)
+			return err
+		}
+	}
+}
+
 // closeIfUnanswered closes the connection if err says that a permission could not be checked, and reports whether it did.
-// Clients reconnect after a forced close, whereas they give up on a refused link or a rejected message.
+// Clients reconnect after a lost connection, whereas they give up on a refused link or a rejected message.
 func (c *conn) closeIfUnanswered(err error) bool {
 	if !errors.Is(err, access.ErrUnanswered) {
 		return false
 	}
+	c.out.SendLast(nil) // Qpid Proton does not reconnect after a close frame
 	c.force(errorf(condForced, "%v", err))
 	return true
 }

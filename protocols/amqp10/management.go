@@ -186,7 +186,11 @@ func (c *conn) awaitPublishes() error {
 
 // manage runs a request. An error ends the session.
 func (c *conn) manage(r *request) (response, error) {
-	res, err := c.route(r)
+	var res response
+	err := c.untilAnswered(func() (err error) {
+		res, err = c.route(r)
+		return err
+	})
 	if err == nil {
 		return res, nil
 	}

@@ -342,7 +342,7 @@ func (s *session) onAttach(fields wire.Value) error {
 	}
 	err := checkAttach(&a)
 	if err == nil {
-		err = attach(&a, charge)
+		err = s.c.untilAnswered(func() error { return attach(&a, charge) })
 	}
 	if err == nil {
 		return nil

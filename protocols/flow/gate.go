@@ -23,6 +23,8 @@ const (
 	HeldOverhead = 512
 	// UnansweredPause is the time between the attempts of a request whose permission cannot be checked.
 	UnansweredPause = time.Second
+	// UnansweredTimeout is how long such a request waits, unless it is a publish. It is limited because acks wait behind it.
+	UnansweredTimeout = 30 * time.Second
 	// parkTime is how often a waiting reader checks the alarms again.
 	parkTime = time.Second
 )

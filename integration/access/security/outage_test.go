@@ -2,7 +2,6 @@ package security
 
 import (
 	"errors"
-	"fmt"
 	"net/url"
 	"strings"
 	"sync"
@@ -197,7 +196,9 @@ func TestUnansweredQuestionEndsARequestSoThatTheClientRetries(t *testing.T) {
 	_, session, err := b.OpenAMQP10(t, "amqp10", "p")
 	harness.Must(t, err)
 	_, err = session.NewReceiver(t.Context(), "/queues/unknown", nil)
-	contains(t, "attach", fmt.Sprint(err), "amqp:connection:forced")
+	if e, ok := errors.AsType[*amqp10.ConnError](err); !ok || e.RemoteErr != nil {
+		t.Errorf("attach: got %v, want the connection ended without a close frame", err)
+	}
 
 	kafka := b.DialKafka(t, kgo.RequestRetries(0), kgo.SASL(plain.Auth{User: "kafka", Pass: "p"}.AsMechanism()))
 	if got, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), kafka); err == nil {
@@ -225,6 +226,17 @@ func TestAMQPWorkerWaitsForAnUnansweredQuestion(t *testing.T) {
 		"confirmed publish": func(t *testing.T, ch *amqp.Channel) {
 			harness.Must(t, ch.Confirm(false))
 			harness.PublishConfirmed(t, ch, "amq.topic", "late", amqp.Publishing{})
+		},
+		"transaction": func(t *testing.T, ch *amqp.Channel) {
+			harness.Must(t, ch.Tx())
+			harness.Must(t, ch.Publish("amq.topic", "late", false, false, amqp.Publishing{}))
+			harness.Must(t, ch.TxCommit())
+		},
+		"transaction with two destinations": func(t *testing.T, ch *amqp.Channel) {
+			harness.Must(t, ch.Tx())
+			harness.Must(t, ch.Publish("amq.topic", "other", false, false, amqp.Publishing{}))
+			harness.Must(t, ch.Publish("amq.topic", "late", false, false, amqp.Publishing{}))
+			harness.Must(t, ch.TxCommit())
 		},
 		"consume": func(t *testing.T, ch *amqp.Channel) {
 			_, err := ch.Consume("late", "", true, false, false, false, nil)
@@ -273,6 +285,19 @@ func TestAMQP10PublishWaitsForAnUnansweredQuestion(t *testing.T) {
 	if _, found, err := admin.Get("jobs", true); !found {
 		t.Errorf("basic.get: got nothing and %v, want the message", err)
 	}
+}
+
+func TestAMQP10AttachWaitsForAnUnansweredQuestion(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b, admin := startFailingBackend(t, func(v url.Values) bool { return v.Get("name") == "late" })
+	harness.Declare(t, admin, "late")
+	_, session, err := b.OpenAMQP10(t, "app", "p")
+	harness.Must(t, err)
+
+	_, err = session.NewReceiver(t.Context(), "/queues/late", nil)
+
+	harness.Must(t, err)
 }
 
 func TestListingFailsRatherThanOmitWhatIsUnanswered(t *testing.T) {
