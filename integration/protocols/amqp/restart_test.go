@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
@@ -82,6 +83,22 @@ func TestRestartKeepsANonDurableExchangeWithItsBindingsAndLog(t *testing.T) {
 		if q, err := ch.QueueDeclare(name, true, false, false, false, nil); err != nil || q.Messages != 5 {
 			t.Errorf("%s: got %d messages and error %v, want 5", name, q.Messages, err)
 		}
+	}
+}
+
+func TestRestartKeepsTheKafkaRecordsOfAServerNamedQueue(t *testing.T) {
+	ownOnly(t)
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	q, err := ch.QueueDeclare("", false, false, false, false, nil)
+	must(t, err)
+	must(t, b.DialKafka(t).ProduceSync(t.Context(), &kgo.Record{Topic: q.Name}).FirstErr())
+
+	b.Stop()
+	b.Run()
+
+	if got := harness.Get[struct{ Messages int }](t, b.API(), "topics/%2F/"+q.Name).Messages; got != 1 {
+		t.Errorf("records of the topic: got %d, want 1", got)
 	}
 }
 

@@ -225,11 +225,17 @@ func (c *Client) Provision(name string) error {
 	return err
 }
 
-// KeepForProducer protects a topic without a queue before a Kafka producer writes to it: the topic then outlives its
+// isKeptForProducer reports whether KeepForProducer has nothing to do.
+func isKeptForProducer(t *kernel.Topic) bool {
+	isServerNamed := queueEndsWithRestart(t) && !endsWithClients(t.Queue)
+	return t.Log || t.Produced || (t.Queue != nil && !isServerNamed)
+}
+
+// KeepForProducer protects a topic without a lasting queue before a Kafka producer writes to it: the topic then outlives its
 // readers, and no declaration shortens its retention. Only the first call commits anything. The caller checks the
 // permission to write. Errors: CodeNotFound, CodeAccessRefused.
 func (c *Client) KeepForProducer(to *kernel.Topic) error {
-	if to.Queue != nil || to.Log || to.Produced {
+	if isKeptForProducer(to) {
 		return nil
 	}
 
@@ -238,7 +244,7 @@ func (c *Client) KeepForProducer(to *kernel.Topic) error {
 		if !ok {
 			return NoTopic(to.Name)
 		}
-		if err := c.Enforce(c.Checker().Keep(t)); err != nil || t.Queue != nil || t.Log || t.Produced {
+		if err := c.Enforce(c.Checker().Keep(t)); err != nil || isKeptForProducer(t) {
 			return err
 		}
 
