@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
@@ -54,6 +55,7 @@ func TestApplyKeepsTheLastAdministrator(t *testing.T) {
 }
 
 func TestPruneSparesRolesWithHoldersAndRoutesWithABacklog(t *testing.T) {
+	slow.Skip(t)
 	n := start(t)
 	const file = `
 roles: [{name: old, permissions: [{vhost: /, write: a}]}]

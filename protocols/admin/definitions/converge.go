@@ -3,6 +3,7 @@ package definitions
 import (
 	"context"
 	"reflect"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -103,6 +104,11 @@ func (c *Changes) writeLogs(ctx context.Context, w *writer, onlyEarly bool) {
 
 // delete deletes those of the pruned shovels, routes and bindings that selects accepts.
 func (c *Changes) delete(ctx context.Context, w *writer, selects func(*object) bool) {
+	isOldShovel := func(v Change) bool { return v.Action == Delete && v.id.kind == shovelKind && selects(v.have) }
+	if w.err == nil && len(c.plan.shovels) > 0 && slices.ContainsFunc(c.Changes, isOldShovel) {
+		c.awaitNewShovels(ctx)
+	}
+
 	for _, k := range []*kind{shovelKind, routeKind, bindingKind} {
 		for _, change := range c.Changes {
 			if change.Action == Delete && change.id.kind == k && selects(change.have) {
@@ -113,6 +119,10 @@ func (c *Changes) delete(ctx context.Context, w *writer, selects func(*object) b
 }
 
 func (c *Changes) deleteObject(ctx context.Context, w *writer, o *object) error {
+	if backlog := c.backlogOf(ctx, o, deleteWait); backlog > 0 { // a replacement has only the later messages
+		return kernel.NewError(kernel.CodePrecondition, "not deleted, because %s; apply the file again", describeBacklog(backlog))
+	}
+
 	var action string
 	var err error
 	switch o.kind {

@@ -6,10 +6,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
@@ -111,8 +110,7 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 		for _, spec := range c.b.Shovels.List(tenant) {
 			isInNoExport := spec.Parameters == nil && spec.Result == nil
 			if isInNoExport && slices.Contains(c.options.Prune, shovelKind.prune) {
-				spared, _ := p.whyShovelSpared(ctx, spec)
-				list(objectID{shovelKind, tenant, spec.Name}, Unlisted{Spared: spared})
+				list(objectID{shovelKind, tenant, spec.Name}, Unlisted{Spared: whyNeverPruned(spec)})
 			}
 		}
 	}
@@ -129,6 +127,7 @@ type pruner struct {
 	holders map[string][]string // by role: the users who will have it
 
 	shovelQueues map[objectKey]bool
+	wait         time.Duration // for the next backlog
 }
 
 func newPruner(c *Changes) *pruner {
@@ -139,6 +138,7 @@ func newPruner(c *Changes) *pruner {
 		needed:          map[string]string{},
 		holders:         map[string][]string{},
 		shovelQueues:    shovelQueues(c.b),
+		wait:            compareWait,
 	}
 	for _, name := range tenantNames(c.b) {
 		if !c.tenants[name] {
@@ -234,14 +234,12 @@ func (p *pruner) whySpared(ctx context.Context, o *object) (reason string, count
 			return "its destination is not in the file", false
 		}
 	case *Route:
-		route := v.Parse()
-		if g, ok := p.b.Status.ShareGroup(route.Address()); ok {
-			return describeBacklog(p.backlogOf(ctx, g)), true
-		}
+		return p.whyBehind(ctx, o), true
 	case *parameterEntry:
-		if spec, ok := p.b.Shovels.Get(o.vhost, o.name); ok {
-			return p.whyShovelSpared(ctx, spec)
+		if spec, ok := p.b.Shovels.Get(o.vhost, o.name); ok && whyNeverPruned(spec) != "" {
+			return whyNeverPruned(spec), false
 		}
+		return p.whyBehind(ctx, o), true
 	}
 
 	switch isRight := o.kind.prune == "rights"; {
@@ -327,50 +325,27 @@ func (p *pruner) whyOutOfScope(tenants, tags, roles []string) (reason string, in
 	return reason, inside
 }
 
-func (p *pruner) whyShovelSpared(ctx context.Context, spec *shovel.Spec) (reason string, counts bool) {
+// whyNeverPruned returns why a shovel is not the file's to delete, or "".
+func whyNeverPruned(spec *shovel.Spec) string {
 	switch {
 	case spec.Migration != nil || strings.HasPrefix(spec.Name, MigrationPrefix):
-		return "it belongs to a migration", false
+		return "it belongs to a migration"
 	case spec.Parameters == nil || (spec.IsMove() && spec.Result == nil):
-		return "it is a move", false
-	case spec.Result != nil:
-		return "", false
-	}
-
-	source := p.b.Shovels.SourceQueue(spec)
-	if q, exists := p.b.Status.Queue(source.Tenant, source.Name); exists {
-		reason = describeBacklog(p.backlogOf(ctx, q))
-	}
-	if reason != "" || !spec.Source.Remote() {
-		return reason, true
-	}
-
-	// Only a running shovel knows what waits at another broker. A queue or topic there keeps its messages without the
-	// shovel, whereas a subscription is abandoned.
-	state := p.b.Shovels.Describe(ctx, []*shovel.Spec{spec})[0]
-	hasSubscription := spec.Source.Exchange != nil || spec.Source.Protocol == shovel.MQTT
-	if hasSubscription && state.State != shovel.Running { // MQTT never reports a length, but a running shovel takes what comes
-		return describeBacklog(state.Lag), true
-	}
-	return describeBacklog(max(state.Lag, 0)), true
-}
-
-// backlogOf returns the number of messages that wait in a share group, or -1 if that is unknown.
-func (p *pruner) backlogOf(ctx context.Context, g status.ShareGroup) int64 {
-	groups := []status.ShareGroup{g}
-	p.b.Status.MeasureShareGroups(ctx, groups, nil)
-	if groups[0].Stats == nil {
-		return -1
-	}
-	return groups[0].Count(statuspb.Ready) + groups[0].Count(statuspb.Unacked)
-}
-
-func describeBacklog(backlog int64) string {
-	switch {
-	case backlog > 0:
-		return fmt.Sprintf("it has a backlog (messages: %d)", backlog)
-	case backlog < 0:
-		return "its backlog is unknown"
+		return "it is a move"
 	}
 	return ""
+}
+
+// whyBehind describes the backlog of a shovel or route, or returns "".
+func (p *pruner) whyBehind(ctx context.Context, o *object) string {
+	if !slices.Contains(p.options.Prune, o.kind.prune) {
+		return describeBacklog(p.backlogOf(ctx, o, 0))
+	}
+
+	begin := time.Now()
+	backlog := p.backlogOf(ctx, o, p.wait)
+	if time.Since(begin) >= p.wait {
+		p.wait /= 2 // many blocked objects must not add up to a long wait
+	}
+	return describeBacklog(backlog)
 }

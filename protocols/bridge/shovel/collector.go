@@ -17,6 +17,9 @@ import (
 // messages in one queue for its whole life; see kernel.Collector.
 func (e *Endpoint) collectsHere() bool { return e.collects() && !e.Remote() }
 
+// CollectsRemotely reports whether a source is an exchange or an MQTT filter of another broker.
+func (e *Endpoint) CollectsRemotely() bool { return e.collects() && e.Remote() }
+
 func (e *Endpoint) feed() kernel.Feed {
 	return kernel.Feed{Exchange: orElse(e.Exchange, ""), Key: orElse(e.Key, ""), Filter: e.Topic}
 }
@@ -50,7 +53,7 @@ func (s *Service) restoreQueue(ctx context.Context, spec *Spec) (failure error) 
 }
 
 // Reserve creates a shovel with an owner who has no rights, so that it moves nothing until Put replaces it. An exchange or
-// an MQTT filter of this cluster feeds its queue meanwhile. The caller must be an operator. Errors: those of Put.
+// an MQTT filter feeds its queue or session meanwhile. The caller must be an operator. Errors: those of Put.
 func (s *Service) Reserve(ctx context.Context, spec Spec) error {
 	spec.Owner = access.Orphan(spec.Owner.User(), nil)
 	if _, err := s.Put(ctx, spec, false); err != nil {
@@ -58,6 +61,9 @@ func (s *Service) Reserve(ctx context.Context, spec Spec) error {
 	}
 
 	stored, ok := s.Get(spec.Tenant, spec.Name)
+	if ok && stored.Source.CollectsRemotely() && !stored.Stopped {
+		s.subscribeRemotely(ctx, stored)
+	}
 	if !ok || !stored.Source.collectsHere() {
 		return nil
 	}
@@ -66,6 +72,25 @@ func (s *Service) Reserve(ctx context.Context, spec Spec) error {
 		return err
 	}
 	return nil // a shovel waits for a missing exchange
+}
+
+// subscribeRemotely creates the queue or session of a shovel at another broker, if it has the source of another shovel.
+func (s *Service) subscribeRemotely(ctx context.Context, spec *Spec) {
+	isPredecessor := func(old *Spec) bool { return old.Name != spec.Name && old.Source.identity() == spec.Source.identity() }
+	if !slices.ContainsFunc(s.List(spec.Tenant), isPredecessor) {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+
+	source, err := dial(&spec.Source, func(uri string) (Source, error) { return s.cfg.Remote.OpenSource(ctx, spec, uri, Resume{}) })
+	if err != nil {
+		s.cfg.Logger.Warn().Err(err).Str("vhost", spec.Tenant).Str("shovel", spec.Name).
+			Msg("failed to subscribe for a new shovel; it misses the messages that are published before it starts")
+		return
+	}
+	source.Close()
 }
 
 // lacksBinding reports whether the queue of a shovel exists, and is not bound to its source exchange. That happens if

@@ -19,7 +19,7 @@ func (e *Endpoint) collects() bool { return e.Exchange != nil || e.Protocol == M
 
 // sameSession reports whether other reads the queue or session in which a remote source collects messages.
 func (e *Endpoint) sameSession(other *Endpoint) bool {
-	sameKind := other.Remote() && other.collects() && e.Protocol == other.Protocol
+	sameKind := other.CollectsRemotely() && e.Protocol == other.Protocol
 	return sameKind && e.broker() == other.broker() && e.clientID() == other.clientID()
 }
 
@@ -40,7 +40,7 @@ func (s *Spec) inherit(old *Spec) {
 	s.Subscriber = old.SubscriberID()
 	s.Cancelled = slices.Clone(old.Cancelled)
 
-	if e := &old.Source; e.collects() && e.Remote() {
+	if e := &old.Source; e.CollectsRemotely() {
 		s.Cancelled = append(s.Cancelled, e.feed())
 		if !e.sameSession(&s.Source) {
 			s.Warning = fmt.Sprintf("messages that the former source has collected stay at %s until its queue or session expires; "+
