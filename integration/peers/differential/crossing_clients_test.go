@@ -74,14 +74,18 @@ func (b *backend) publishMQTT(topic, body string, qos byte) {
 	b.mqtt.Publish(topic, "marker")
 }
 
-// awaitDeletion waits until a queue does not exist.
-func (b *backend) awaitDeletion(queue string) {
-	wait.For(b.t, "the deletion of "+queue, func() bool {
+// awaitRelease waits until a queue does not exist, or is durable and has no consumer.
+func (b *backend) awaitRelease(queue string, isDurable bool) {
+	wait.For(b.t, "the release of "+queue, func() bool {
 		ch, err := b.conn.Channel()
 		harness.Must(b.t, err)
 
-		_, err = ch.QueueDeclarePassive(queue, false, false, false, false, nil)
+		q, err := ch.QueueDeclarePassive(queue, false, false, false, false, nil)
 		_ = ch.Close()
+		if err == nil {
+			return isDurable && q.Consumers == 0
+		}
+
 		refusal, ok := errors.AsType[*amqp.Error](err)
 		return ok && refusal.Code == amqp.NotFound
 	})
@@ -118,10 +122,9 @@ func (d *device) disconnect(b *backend) {
 	_ = d.conn.Close()
 	d.conn = nil
 
-	// RabbitMQ deletes the queue of a clean session in the background, and may never acknowledge a publish that meets it then.
-	if !d.isPersistent {
-		b.awaitDeletion(fmt.Sprintf("mqtt-subscription-%sqos%d", d.id, d.qos))
-	}
+	// RabbitMQ ends a subscription in the background. Meanwhile it may never acknowledge a publish for a clean session,
+	// and may lose one that it sends with QoS 0 to the closed connection of a persistent session.
+	b.awaitRelease(fmt.Sprintf("mqtt-subscription-%sqos%d", d.id, d.qos), d.isPersistent)
 }
 
 func (d *device) subscribe(filter string) {
