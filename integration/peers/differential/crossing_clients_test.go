@@ -17,6 +17,8 @@ import (
 )
 
 // A backend has one connection in each protocol. Its publish methods return once the broker has routed the message.
+// Messages are ordered only within a connection, and Trivium may confirm one just before it offers it to clean sessions.
+// An AMQP publish therefore ends with another request, so that the marker of device.read cannot overtake it.
 type backend struct {
 	t       *testing.T
 	at      harness.Addresses
@@ -42,6 +44,7 @@ var routingKey = strings.NewReplacer("/", ".", "+", "*").Replace
 
 func (b *backend) publishAMQP091(exchange, topic, body string, mode uint8) {
 	harness.PublishConfirmed(b.t, b.channel, exchange, routingKey(topic), amqp.Publishing{DeliveryMode: mode, Body: []byte(body)})
+	harness.Must(b.t, b.channel.Qos(0, 0, false))
 }
 
 // publishAMQP10 sends no header for mode 0, and otherwise sets the durable flag from the mode.
