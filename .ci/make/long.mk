@@ -31,7 +31,7 @@ simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with spli
 test-cluster: build ## inject each fault once on three nodes and measure failover (90 minutes; needs root)
 	export $(USE_BIN) TEST_NEMESES=1; status=0; \
 	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/failures/cluster/... ./integration/support/harness || status=1; \
-	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/operations/backup ./integration/protocols/mixed ./integration/failures/pressure \
+	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/operations/backup ./integration/protocols/mixed ./integration/failures/memory \
 		-run 'BackupAfterADeletedGroup|OrderByKeyAcrossLeaderKill|HostileTenantInACluster' || status=1; \
 	exit $$status
 

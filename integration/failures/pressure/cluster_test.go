@@ -145,7 +145,7 @@ func TestAddedNodesUnblockAFullCluster(t *testing.T) {
 	for range 3 {
 		c.Add()
 	}
-	wait.For(wait.Within(t, 12*harness.Timeout), "the alarms end", func() bool { return !alarmed(t, first.Addresses) })
+	wait.For(wait.Within(t, 12*harness.Timeout), "the alarms end", func() bool { return !first.HasAlarm(t) })
 
 	for _, queue := range queues {
 		confirmed(t, p.publish(t, queue, []byte("x")))

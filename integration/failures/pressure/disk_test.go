@@ -41,7 +41,7 @@ func TestDiskFull(t *testing.T) {
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 
 	empty := fill(t, dir, 20<<20)
-	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
@@ -57,7 +57,7 @@ func TestDiskFull(t *testing.T) {
 
 	full()
 	empty()
-	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	wait.For(t, "the end of the alarm", func() bool { return !b.HasAlarm(t) })
 
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
@@ -97,7 +97,7 @@ func TestBlockedWorker(t *testing.T) {
 	harness.Must(t, err)
 	empty := fill(t, dir, 20<<20)
 
-	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 	w := &producer{ch: ch}
 	var results []*amqp.DeferredConfirmation
 	for range 10 {
@@ -127,7 +127,7 @@ func TestBlockedWorker(t *testing.T) {
 	}
 
 	empty()
-	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	wait.For(t, "the end of the alarm", func() bool { return !b.HasAlarm(t) })
 	wait.Equal(t, "the worker's deliveries are requeued", 10, func() int {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
@@ -145,7 +145,7 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	confirmed(t, p.publish(t, "q", []byte("m")))
 	empty := fill(t, dir, 20<<20)
 
-	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 	got := make(chan string, 1)
 	c := b.DialMQTT(t, "drainer")
 	if tok := c.Subscribe("$queue/q", 1,
@@ -191,7 +191,7 @@ func TestAMQP10WorkerSettlesWhileItsPublishesWait(t *testing.T) {
 	}
 
 	empty := fill(t, dir, 20<<20)
-	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 	for range 10 {
 		job, err := jobs.Receive(ctx, nil)
 		harness.Must(t, err)

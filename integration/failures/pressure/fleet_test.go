@@ -146,7 +146,7 @@ func (f *fleet) passAlarm(removeCause func()) {
 	}
 	kernel.Sleep(t.Context(), 3*time.Second) // so that wills and statuses wait together
 	removeCause()
-	wait.For(wait.Within(t, fleetTimeout), "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	wait.For(wait.Within(t, fleetTimeout), "the end of the alarm", func() bool { return !b.HasAlarm(t) })
 
 	readings, err := f.queue.Consume("readings", "", true, false, false, false, nil)
 	harness.Must(t, err)
@@ -172,7 +172,7 @@ func TestFleetWaitsThroughADiskAlarm(t *testing.T) {
 	b := harness.Start(t, "--data", dir, "--disk-low", "256MiB", "--memory-limit", "2GiB")
 	f := startFleet(t, b)
 	empty := fill(t, dir, 200<<20)
-	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 
 	f.passAlarm(empty)
 
@@ -192,7 +192,7 @@ func TestFleetDoesNotProlongAMemoryAlarm(t *testing.T) {
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 	_, err := p.ch.QueueDeclare("flood", false, true, false, false, nil)
 	harness.Must(t, err)
-	for body := make([]byte, 1<<20); !alarmed(t, b.Addresses); {
+	for body := make([]byte, 1<<20); !b.HasAlarm(t); {
 		select {
 		case <-p.publish(t, "flood", body).Done():
 		case <-p.blocked:
@@ -218,7 +218,7 @@ func TestAlarmDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 	job := amqp.Publishing{Body: []byte("job"), DeliveryMode: amqp.Persistent}
 	harness.PublishConfirmed(t, p.ch, "amq.topic", "jobs.resize", job)
 	empty := fill(t, dir, 150<<20)
-	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 	work := func(resultSize int) *wiretest.Client {
 		c := wiretest.Open(t, b.MQTT, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
 		c.Subscribe(wire.Filter{Name: queue, QoS: 1})

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"testing"
@@ -36,12 +35,6 @@ func fill(t *testing.T, dir string, free int64) (empty func()) {
 	name := filepath.Join(dir, harness.Name("filler"))
 	harness.FillVolume(t, name, free)
 	return func() { harness.Must(t, os.Remove(name)) }
-}
-
-// alarmed reports whether the health check fails.
-func alarmed(t *testing.T, at harness.Addresses) bool {
-	t.Helper()
-	return at.API().Status(t, http.MethodGet, "health/checks/alarms") == http.StatusServiceUnavailable
 }
 
 // producer publishes over AMQP in confirm mode and hears of alarms.

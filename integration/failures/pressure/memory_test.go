@@ -1,9 +1,6 @@
 package pressure
 
 import (
-	"os"
-	"strconv"
-	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -53,10 +50,10 @@ func TestMemoryAlarm(t *testing.T) {
 	if len(sent) == most {
 		t.Fatal("no alarm")
 	}
-	if !alarmed(t, b.Addresses) {
+	if !b.HasAlarm(t) {
 		t.Error("the health check knows of no alarm")
 	}
-	if used := resident(t, b.PID()); used > 2*limit {
+	if used := b.Resident(t); used > 2*limit {
 		t.Errorf("%d MiB are resident, the limit is %d MiB", used>>20, limit>>20)
 	}
 
@@ -78,17 +75,5 @@ func TestMemoryAlarm(t *testing.T) {
 	confirmed(t, held)
 	acknowledged()
 	harness.Must(t, harness.Receive(t, patient))
-	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
-}
-
-// resident returns the resident memory of a process in bytes.
-func resident(t *testing.T, pid int) int64 {
-	t.Helper()
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/statm")
-	if err != nil {
-		t.Skip("there is no /proc")
-	}
-	pages, err := strconv.ParseInt(strings.Fields(string(b))[1], 10, 64)
-	harness.Must(t, err)
-	return pages * int64(os.Getpagesize())
+	wait.For(t, "the end of the alarm", func() bool { return !b.HasAlarm(t) })
 }

@@ -24,6 +24,8 @@ var largeBytes = flag.Int("large", 800_000, "size of the message that crosses a 
 // have arrived in order, or be dead letters, and the status must be right meanwhile.
 func TestBridgeSurvivesFaults(t *testing.T) {
 	slow.Skip(t)
+	t.Parallel()
+
 	linkFaults := map[string]func(*trial){
 		"close":           func(tr *trial) { tr.cutLink(false) },
 		"reset":           func(tr *trial) { tr.cutLink(true) },

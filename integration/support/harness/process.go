@@ -198,6 +198,16 @@ func (p *Process) Memory() (now, peak int64, ok bool) {
 	return now, peak, now > 0 && peak > 0
 }
 
+// Resident returns the resident memory in bytes. It skips the test on a system without /proc.
+func (p *Process) Resident(t testing.TB) int64 {
+	t.Helper()
+	now, _, ok := p.Memory()
+	if !ok {
+		t.Skip("there is no /proc")
+	}
+	return now
+}
+
 // AnonymousMemory returns the resident memory that no file backs, in bytes, or 0.
 func (p *Process) AnonymousMemory() int64 { return p.procValues("status")["RssAnon"] << 10 }
 

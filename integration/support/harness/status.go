@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/wait"
@@ -357,4 +358,10 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 // Put sends a JSON body to a path of the node's HTTP API.
 func (n *Node) Put(path, body string) error {
 	return n.request(http.MethodPut, path, body, nil)
+}
+
+// HasAlarm reports whether the health check for alarms fails.
+func (a Addresses) HasAlarm(t testing.TB) bool {
+	t.Helper()
+	return a.API().Status(t, http.MethodGet, "health/checks/alarms") == http.StatusServiceUnavailable
 }

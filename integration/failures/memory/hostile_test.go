@@ -1,4 +1,5 @@
-package pressure
+// Package memory tests that hostile, stalled and idle clients hold a bounded amount of the broker's memory.
+package memory
 
 import (
 	"fmt"
@@ -67,7 +68,7 @@ func (v *victim) resident(during string) (most int64) {
 // serveQuietTenant checks that the quiet tenant can connect, declare, publish and consume.
 func (v *victim) serveQuietTenant(after string) {
 	t := v.t
-	if alarmed(t, v.at) {
+	if v.at.HasAlarm(t) {
 		_, reason := v.at.API().Call(t, "GET", "health/checks/alarms", nil)
 		t.Fatalf("after %s: got %s, want no alarm", after, reason)
 	}
@@ -124,7 +125,7 @@ func (v *victim) run() {
 
 	v.restart()
 	// Replaying the log can take more memory than serving did.
-	wait.For(t, "no alarm after the restart", func() bool { return !alarmed(t, v.at) })
+	wait.For(t, "no alarm after the restart", func() bool { return !v.at.HasAlarm(t) })
 
 	v.serveQuietTenant("a restart")
 	v.resident("a restart")

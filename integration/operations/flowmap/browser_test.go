@@ -1,4 +1,5 @@
-package console
+// Package flowmap tests the console's flow map and the histories of devices, in a browser.
+package flowmap
 
 import (
 	"flag"

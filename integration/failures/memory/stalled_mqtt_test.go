@@ -1,4 +1,4 @@
-package pressure
+package memory
 
 import (
 	"bytes"
@@ -125,10 +125,10 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 		if i%8 == 0 {
 			harness.WaitToken(t, publisher.Publish("live", 1, false, body))
 		}
-		peak = max(peak, resident(t, b.PID()))
+		peak = max(peak, b.Resident(t))
 	}
 
-	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
+	peak = max(peak, smallOnes(t, b), b.Resident(t))
 	t.Logf("peak RSS with stalled subscribers: %d MiB", peak>>20)
 	if peak > bound {
 		t.Errorf("%d MiB are resident while %d clients do not read", peak>>20, 3*clients)

@@ -1,4 +1,4 @@
-package pressure
+package memory
 
 import (
 	"bytes"
@@ -129,10 +129,10 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	for i := range messages {
 		binary.BigEndian.PutUint64(body, uint64(i))
 		harness.PublishConfirmed(t, ch, "", "large", amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent})
-		peak = max(peak, resident(t, b.PID()))
+		peak = max(peak, b.Resident(t))
 	}
 
-	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
+	peak = max(peak, smallOnes(t, b), b.Resident(t))
 	t.Logf("peak RSS with stalled consumers: %d MiB; %d disconnected", peak>>20, s.cut.Load())
 	if peak > bound {
 		t.Errorf("%d MiB are resident while %d consumers do not read", peak>>20, clients)
@@ -142,7 +142,7 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	shut = false
 	begin := time.Now()
 	wait.Equal(wait.Within(t, 6*harness.Timeout), "all large messages", messages, func() int {
-		peak = max(peak, resident(t, b.PID()))
+		peak = max(peak, b.Resident(t))
 		return s.got()
 	})
 	t.Logf("all large messages after %v, at most %d MiB", time.Since(begin), peak>>20)
@@ -159,8 +159,8 @@ func smallOnes(t *testing.T, b *harness.Broker) (peak int64) {
 	harness.Must(t, err)
 	for range 200 {
 		harness.PublishConfirmed(t, ch, "", "small", amqp.Publishing{Body: make([]byte, 4000)})
-		drain(t, from, 1)
-		peak = max(peak, resident(t, b.PID()))
+		harness.Must(t, harness.Receive(t, from).Ack(false))
+		peak = max(peak, b.Resident(t))
 	}
 	return peak
 }
