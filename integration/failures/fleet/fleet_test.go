@@ -1,10 +1,12 @@
-package pressure
+// Package fleet takes thousands of MQTT devices through disk and memory alarms.
+package fleet
 
 import (
 	"fmt"
 	"net"
 	"net/url"
-	"strings"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,8 +20,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
-	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 const (
@@ -168,13 +168,16 @@ func (f *fleet) passAlarm(removeCause func()) {
 
 func TestFleetWaitsThroughADiskAlarm(t *testing.T) {
 	slow.Skip(t)
-	dir := smallVolume(t, "600m")
+	dir := t.TempDir()
+	harness.MountVolume(t, dir, "600m")
 	b := harness.Start(t, "--data", dir, "--disk-low", "256MiB", "--memory-limit", "2GiB")
 	f := startFleet(t, b)
-	empty := fill(t, dir, 200<<20)
+
+	filler := filepath.Join(dir, "filler")
+	harness.FillVolume(t, filler, 200<<20)
 	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 
-	f.passAlarm(empty)
+	f.passAlarm(func() { harness.Must(t, os.Remove(filler)) })
 
 	for _, d := range f.devices[fleetSize/5:] {
 		if got := d.connects.Load(); got != 1 {
@@ -188,14 +191,21 @@ func TestFleetDoesNotProlongAMemoryAlarm(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--memory-limit", "512MiB", "--memory-volatile", "4GiB")
 	f := startFleet(t, b)
-	p := newProducer(t, b.Addresses)
+
+	conn, ch := b.DialAMQP(t)
+	blocked := conn.NotifyBlocked(make(chan amqp.Blocking, 10))
+	harness.Must(t, ch.Confirm(false))
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
-	_, err := p.ch.QueueDeclare("flood", false, true, false, false, nil)
+	_, err := ch.QueueDeclare("flood", false, true, false, false, nil)
 	harness.Must(t, err)
-	for body := make([]byte, 1<<20); !b.HasAlarm(t); {
+
+	message := amqp.Publishing{Body: make([]byte, 1<<20), DeliveryMode: amqp.Persistent}
+	for !b.HasAlarm(t) {
+		confirm, err := ch.PublishWithDeferredConfirm("", "flood", false, false, message)
+		harness.Must(t, err)
 		select {
-		case <-p.publish(t, "flood", body).Done():
-		case <-p.blocked:
+		case <-confirm.Done():
+		case <-blocked:
 		}
 	}
 
@@ -203,36 +213,4 @@ func TestFleetDoesNotProlongAMemoryAlarm(t *testing.T) {
 		_, err := f.queue.QueueDelete("flood", false, false, false)
 		harness.Must(t, err)
 	})
-}
-
-// A worker publishes a result before it acknowledges its job. A large result exceeds the budget, and a small one waits.
-func TestAlarmDoesNotUseUpTheDeliveryLimit(t *testing.T) {
-	slow.Skip(t)
-	const queue = "$share/workers/jobs/#"
-	dir := smallVolume(t, "400m")
-	b := harness.Start(t, "--data", dir, "--disk-low", "192MiB", "--memory-limit", "120MiB")
-	p := newProducer(t, b.Addresses)
-	t.Cleanup(b.Kill)
-	_, err := p.ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
-	harness.Must(t, err)
-	job := amqp.Publishing{Body: []byte("job"), DeliveryMode: amqp.Persistent}
-	harness.PublishConfirmed(t, p.ch, "amq.topic", "jobs.resize", job)
-	empty := fill(t, dir, 150<<20)
-	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
-	work := func(resultSize int) *wiretest.Client {
-		c := wiretest.Open(t, b.MQTT, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
-		c.Subscribe(wire.Filter{Name: queue, QoS: 1})
-		c.WantMessages(false, "job")
-		c.SendRaw(wiretest.Packet(0x32, wiretest.Text("results")+"\x00\x01"+strings.Repeat("x", resultSize)))
-		return c
-	}
-
-	for range 5 {
-		work(15 << 20).WantEnd(0)
-	}
-	worker := work(1)
-	worker.Ping()
-	empty()
-
-	worker.Want(wire.Puback)
 }
