@@ -27,6 +27,8 @@ func TestExpiredMQTTMessageIsNotSent(t *testing.T) {
 
 	const commands = 5
 	for _, concurrency := range []int{1, 4} {
+		// The remote source is another broker, because it may also count a message that expires in flight.
+		remote := harness.Start(t)
 		node := harness.Start(t)
 		a, c, e := guest(t, node.Addresses), dial(t, node.Addresses), startFaultyEndpoint(t)
 		expired := c.queue(nil)
@@ -38,17 +40,19 @@ func TestExpiredMQTTMessageIsNotSent(t *testing.T) {
 			{"src-queue": queue},
 			{"src-uri": "mqtt://", "src-topic": "door/#"},
 			{"src-uri": "mqtt://", "src-topic": "door/1"},
-			{"src-uri": "mqtt://guest:guest@" + node.MQTT, "src-topic": "door/#"},
+			{"src-uri": "mqtt://guest:guest@" + remote.MQTT, "src-topic": "door/#"},
 		} {
 			name := a.shovel(with(source, object{"dest-uri": e.URL, "dest-concurrency": concurrency}))
 			a.awaitState(name, "running")
 			names = append(names, name)
 		}
 
-		for range commands {
-			a.Must(t, "POST", "publish/%2F?mqtt_topic=door/1&expiry=2s", "bad/open")
+		for _, at := range []harness.Addresses{node.Addresses, remote.Addresses} {
+			for range commands {
+				guest(t, at).Must(t, "POST", "publish/%2F?mqtt_topic=door/1&expiry=2s", "bad/open")
+			}
+			harness.PublishConfirmed(t, dial(t, at).Channel, "amq.topic", "door.1", amqp.Publishing{Body: []byte("bad/lock")})
 		}
-		harness.PublishConfirmed(t, c.Channel, "amq.topic", "door.1", amqp.Publishing{Body: []byte("bad/lock")})
 		wait.Equal(t, "expired messages", commands*len(names), func() int {
 			return node.Discards(t)["expired"] + c.length(expired)
 		})
