@@ -75,7 +75,8 @@ func forwardCommits(c *conn, commits []*offsetCommit) (rest []*offsetCommit) {
 	return commits
 }
 
-// mayJoin reports whether a commit is small, and is checked like req. The slots of a connection limit the size of all those.
+// mayJoin reports whether a commit can be merged into req: it must have the same member, generation and version.
+// Only small commits are merged, so that the connection's limit on pending requests bounds the size of req.
 func (commit *offsetCommit) mayJoin(req *kmsg.OffsetCommitRequest) bool {
 	own := commit.req
 	sameMember := own.MemberID == req.MemberID && value(own.InstanceID) == value(req.InstanceID)

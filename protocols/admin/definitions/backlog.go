@@ -15,8 +15,8 @@ import (
 // A busy shovel or route always has messages on their way. So it has a backlog only if it fails to move, within some
 // time, the messages that it had at the start of that time.
 const (
-	compareWait = 2 * time.Second  // that time in a comparison
-	deleteWait  = 30 * time.Second // that time before a deletion
+	compareWait = 2 * time.Second  // time to catch up before a comparison spares the object
+	deleteWait  = 30 * time.Second // time to catch up before the deletion is refused
 	backlogPoll = 20 * time.Millisecond
 	// transitTime is the time allowed for messages that are routed but have not arrived, which no count includes.
 	transitTime = time.Second

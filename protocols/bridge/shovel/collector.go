@@ -74,7 +74,8 @@ func (s *Service) Reserve(ctx context.Context, spec Spec) error {
 	return nil // a shovel waits for a missing exchange
 }
 
-// subscribeRemotely creates the queue or session of a shovel at another broker, if it has the source of another shovel.
+// subscribeRemotely creates a new shovel's queue or session at the remote broker, so that a rename misses no messages.
+// It does nothing unless an existing shovel has the same source.
 func (s *Service) subscribeRemotely(ctx context.Context, spec *Spec) {
 	isPredecessor := func(old *Spec) bool { return old.Name != spec.Name && old.Source.identity() == spec.Source.identity() }
 	if !slices.ContainsFunc(s.List(spec.Tenant), isPredecessor) {
