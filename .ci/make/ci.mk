@@ -50,17 +50,19 @@ test-laws-long: # for the nightly workflow
 RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
 RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
+# The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (go.dev/issue/78156).
+RACE_GO = CGO_ENABLED=1 $(if $(filter go1.26%,$(shell $(GO) env GOVERSION)),GOTOOLCHAIN=go1.27.1) $(GO)
 
 .PHONY: race race-short
 race: ## all unit tests under the race detector; needs a C compiler
-	TEST_MUTANTS=$(MUTANTS) CGO_ENABLED=1 $(GO) test -race -timeout 3h $(RACE_ROOTS)
+	TEST_MUTANTS=$(MUTANTS) $(RACE_GO) test -race -timeout 3h $(RACE_ROOTS)
 
 .PHONY: race-compile
 race-compile: ## only compile the packages of `make race-short`, into Go's build cache
-	@CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACE_PACKAGES) >/dev/null
+	@$(RACE_GO) list -race -export -test -deps $(RACE_PACKAGES) >/dev/null
 
 race-short: ## the part of `make race` that CI runs
-	CGO_ENABLED=1 $(GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
+	$(RACE_GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
 
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
