@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // A publish that exceeds a rate quota waits for its turn. The connection stops reading meanwhile,
@@ -33,18 +34,29 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 	}
 
 	p := describePublish(m, props, size)
-	if admitted, err := c.awaitTurn(ch, p); !admitted {
-		return false, err
-	}
+	for {
+		if admitted, err := c.awaitTurn(ch, p); !admitted {
+			return false, err
+		}
 
-	refusal := c.throttle.Refusal(p.To) // A refusal is reported now. It cannot wait for the body or for tx.commit.
-	if refusal == nil {
-		return true, nil
-	}
-	if ch.tx == nil && errors.Is(refusal, access.ErrUnanswered) {
-		return false, nil
-	}
+		switch refusal := c.throttle.Refusal(p.To); {
+		case refusal == nil:
+			return true, nil
+		case !errors.Is(refusal, access.ErrUnanswered):
+			return false, c.refusePublish(ch, m, refusal)
+		case ch.tx == nil:
+			return false, nil
+		}
 
+		c.flush() // the publish of a transaction cannot be held, so the reader waits for the answer
+		if err := c.in.Park(nil, flow.UnansweredPause); err != nil {
+			return false, err
+		}
+	}
+}
+
+// refusePublish reports a missing permission without waiting for the body or for tx.commit; see quota.Throttle.Refusal.
+func (c *conn) refusePublish(ch *channel, m *wire.BasicPublish, refusal error) error {
 	if ch.confirms == nil && ch.tx == nil {
 		source := kernel.DiscardSource{
 			Tenant:   c.vhost,
@@ -54,7 +66,7 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 		}
 		c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, source)
 	}
-	return false, ch.content.abort(asException(c.kernelException(refusal)))
+	return ch.content.abort(asException(c.kernelException(refusal)))
 }
 
 func describePublish(m *wire.BasicPublish, props *wire.Properties, size int) quota.Publish {

@@ -268,6 +268,27 @@ func TestAMQPWorkerWaitsForAnUnansweredQuestion(t *testing.T) {
 	}
 }
 
+func TestTransactionUnderARateQuotaWaitsForAnUnansweredQuestion(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b, admin := startFailingBackend(t, func(v url.Values) bool { return v.Get("routing_key") == "late" })
+	b.API().Must(t, "PUT", "vhost-limits/%2F/max-message-rate", map[string]int{"value": 1000})
+	harness.Declare(t, admin, "jobs", "late")
+	conn, err := amqp.Dial("amqp://app:secret@" + b.AMQP)
+	harness.Must(t, err)
+	defer conn.Close()
+	ch, err := conn.Channel()
+	harness.Must(t, err)
+
+	harness.Must(t, ch.Tx())
+	harness.Must(t, ch.Publish("amq.topic", "late", false, false, amqp.Publishing{Body: []byte("job")}))
+	harness.Must(t, ch.TxCommit())
+
+	if d, _, err := admin.Get("jobs", true); string(d.Body) != "job" {
+		t.Errorf("committed message: got %q and error %v, want job", d.Body, err)
+	}
+}
+
 func TestAMQP10PublishWaitsForAnUnansweredQuestion(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
