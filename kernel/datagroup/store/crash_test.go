@@ -21,6 +21,7 @@ func setting(name string, def int64) int64 {
 // TestHistories runs seeded histories with power losses on a simulated disk and log.
 // TEST_HISTORIES sets their number and TEST_SEED the first seed.
 func TestHistories(t *testing.T) {
+	t.Parallel()
 	keys, err := kv.OpenMemory()
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 // TestSplitHistories is TestClusterHistories with up to three splits in each history.
 func TestSplitHistories(t *testing.T) {
+	t.Parallel()
 	store.RunSplitHistories(t, store.DataDir{
 		CreateGroup: datadir.CreateGroup,
 		FinishDrop:  datadir.FinishDrop,
@@ -33,6 +34,7 @@ func TestSplitHistoriesCatch(t *testing.T) {
 
 // TestStorageFaultHistories is TestClusterHistories with damaged files and I/O errors, and with a split in some histories.
 func TestStorageFaultHistories(t *testing.T) {
+	t.Parallel()
 	store.RunStorageHistories(t, store.DataDir{
 		CreateGroup: datadir.CreateGroup,
 		FinishDrop:  datadir.FinishDrop,

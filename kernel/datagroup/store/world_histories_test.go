@@ -11,6 +11,7 @@ import (
 // networks, disks and clocks. TEST_HISTORIES sets their number and TEST_SEED the
 // first seed.
 func TestClusterHistories(t *testing.T) {
+	t.Parallel()
 	usual := int64(2000)
 	if testing.Short() {
 		usual = 100
@@ -22,6 +23,7 @@ func TestClusterHistories(t *testing.T) {
 }
 
 func TestHistoriesWithOverlappingEntries(t *testing.T) {
+	t.Parallel()
 	usual := int64(500)
 	if testing.Short() {
 		usual = 25
