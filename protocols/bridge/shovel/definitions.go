@@ -315,7 +315,7 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 // queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound,
 // and CodePrecondition for the shovel of a migration that still has a topic.
 func (s *Service) Delete(ctx context.Context, tenant, name string) error {
-	_, _, err := s.change(ctx, tenant, name, tenant, func(tx *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
+	old, _, err := s.change(ctx, tenant, name, tenant, func(tx *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
 		if old == nil {
 			return nil, noShovel(tenant, name)
 		}
@@ -324,6 +324,10 @@ func (s *Service) Delete(ctx context.Context, tenant, name string) error {
 		}
 		return nil, checkNoMigration(old)
 	})
+
+	if err == nil && old.Source.CollectsRemotely() && (old.Stopped || old.Result != nil) {
+		s.logLeftSubscription(old, errStoppedSubscriber)
+	}
 	return err
 }
 

@@ -90,6 +90,7 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 func (t *shovelTask) Run(ctx context.Context) {
 	t.runToEnd(ctx)
 	<-ctx.Done() // a finished shovel must not run again before the view shows its result
+	t.s.unsubscribeIfDeleted(t.leader.Context(), t.spec)
 }
 
 // runToEnd runs the shovel until ctx ends or its result is in the catalog.
