@@ -129,14 +129,15 @@ func TestLastQoS0StatusOutlastsAnAlarmBeyondTheBudget(t *testing.T) {
 		r, p, endAlarm := blockedPeer(t, Limits{})
 		r.srv.blocked.reserve("fleet", r.srv.limits.BlockedTotal)
 		p.send(statusPacket(0, "starting"))
-		p.send(statusPacket(0, "online"))
+		last := `{"state": "online", "details": "` + strings.Repeat("x", 1500) + `"}`
+		p.send(statusPacket(0, last))
 		p.subscribe(wire.Filter{Name: "commands"})
 		synctest.Wait()
 
 		endAlarm()
 		synctest.Wait()
 
-		if got := r.node.messages(); len(got) != 1 || string(got[0].rec.Value) != "online" {
+		if got := r.node.messages(); len(got) != 1 || string(got[0].rec.Value) != last {
 			t.Errorf("publishes: got %+v, want only the last status", got)
 		}
 		p.quiet()

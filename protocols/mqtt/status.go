@@ -12,9 +12,9 @@ import (
 const (
 	// heldStatusBytes is the estimated memory of a held status beyond its packet.
 	heldStatusBytes = 512
-	// smallStatus is the packet size up to which a status is held even beyond the budget. It adds little to the memory
-	// of its connection.
-	smallStatus = 512
+	// smallStatus is the packet size up to which a status is held even beyond the budget. That is enough for a device's
+	// state in JSON, and adds little to the memory of its connection.
+	smallStatus = 2048
 )
 
 var errStatusObsolete = kernel.NewError(kernel.CodePressure, "the status was replaced or its connection ended during an alarm")
