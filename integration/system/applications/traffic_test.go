@@ -204,11 +204,16 @@ func dialKafka(s *site, options ...kgo.Opt) *kgo.Client {
 	return s.lastNode().DialKafka(s.t, append(options, kgo.SASL(login.AsMechanism()))...)
 }
 
+// createTopic tries until startTimeout, because starting applications can starve the simulated network of CPU.
 func createTopic(s *site, name string) {
-	_, err := kadm.NewClient(dialKafka(s)).CreateTopic(s.t.Context(), 3, -1, nil, name)
-	if !errors.Is(err, kerr.TopicAlreadyExists) { // the client repeats a request that has timed out
-		harness.Must(s.t, err)
-	}
+	admin := kadm.NewClient(dialKafka(s))
+	harness.Must(s.t, poll(time.Now().Add(startTimeout), func() error {
+		_, err := admin.CreateTopic(s.t.Context(), 3, -1, nil, name)
+		if errors.Is(err, kerr.TopicAlreadyExists) { // a request that timed out has created it
+			return nil
+		}
+		return err
+	}))
 }
 
 // repeatOnAMQP is like repeat, and gives each call a new connection.
