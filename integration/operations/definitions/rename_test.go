@@ -3,12 +3,14 @@ package definitions
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
 // shovelFile takes the number of a shovel, the number of its owner, and the URI of its source.
@@ -65,4 +67,15 @@ func TestRenamingABusyShovelLosesNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPlanSaysThatAPrunedShovelLeavesItsMQTTSession(t *testing.T) {
+	slow.Skip(t)
+	n := start(t)
+	const queue = "queues: [{vhost: /, name: out}]"
+	n.run(0, "apply --yes", queue+`
+parameters: [{vhost: /, component: shovel, name: s, value: {src-uri: "mqtt://`+n.MQTT+`", src-topic: t, dest-queue: out}}]`)
+	wait.For(t, "a running shovel", func() bool { return strings.Contains(n.API().Must(t, "GET", "shovels", nil), `"running"`) })
+
+	n.run(0, "apply --yes --prune shovels", queue, "its session stays at the other broker")
 }

@@ -61,6 +61,14 @@ func (c *Changes) backlogOf(ctx context.Context, o *object, wait time.Duration) 
 	return 0
 }
 
+// remoteSourceOf returns the source of a shovel that reads from another broker, and nil for any other object.
+func (c *Changes) remoteSourceOf(o *object) *shovel.Endpoint {
+	if spec, ok := c.b.Shovels.Get(o.vhost, o.name); o.kind == shovelKind && ok && spec.Source.Remote() {
+		return &spec.Source
+	}
+	return nil
+}
+
 func (c *Changes) groupBacklog(ctx context.Context, g status.ShareGroup, wait time.Duration) (backlog int64) {
 	ends := map[int32]int64{} // by partition, when it was first measured
 	pollUntil(ctx, wait, func() bool {

@@ -119,7 +119,9 @@ func (c *Changes) delete(ctx context.Context, w *writer, selects func(*object) b
 }
 
 func (c *Changes) deleteObject(ctx context.Context, w *writer, o *object) error {
-	if backlog := c.backlogOf(ctx, o, deleteWait); backlog > 0 { // a replacement has only the later messages
+	backlog := c.backlogOf(ctx, o, deleteWait)
+	mayDiscard := backlog < 0 && c.remoteSourceOf(o) == nil
+	if backlog > 0 || mayDiscard { // a replacement has only the later messages
 		return kernel.NewError(kernel.CodePrecondition, "not deleted, because %s; apply the file again", describeBacklog(backlog))
 	}
 

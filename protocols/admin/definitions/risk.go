@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // DiscardingKeys are the policy keys with which a queue or topic discards messages.
@@ -58,7 +59,7 @@ func (c *Changes) riskOf(change *Change, planned *match.Planned) string {
 	case change.Action == Create:
 		return c.riskOfCreation(change.want, planned)
 	case change.Action == Delete:
-		return cmp.Or(deletionRisks[k], changesRights)
+		return c.riskOfDeletion(change.have)
 	}
 
 	var risks []string
@@ -68,6 +69,14 @@ func (c *Changes) riskOf(change *Change, planned *match.Planned) string {
 		}
 	}
 	return strings.Join(risks, "; ")
+}
+
+func (c *Changes) riskOfDeletion(o *object) string {
+	risk := cmp.Or(deletionRisks[o.kind], changesRights)
+	if source := c.remoteSourceOf(o); source != nil && source.Protocol == shovel.MQTT {
+		risk += "; its session stays at the other broker, with any backlog, which MQTT does not report"
+	}
+	return risk
 }
 
 func (c *Changes) riskOfCreation(o *object, planned *match.Planned) string {
