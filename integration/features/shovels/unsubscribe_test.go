@@ -1,41 +1,48 @@
 package shovels
 
 import (
-	"strings"
+	"encoding/json"
+	"net/http"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
-func TestDeletedShovelLeavesNoQueueOrSessionAtAnotherBroker(t *testing.T) {
+func TestDeletedShovelUnbindsItsRemoteQueueAndKeepsABacklog(t *testing.T) {
+	slow.Skip(t)
 	t.Parallel()
-	far := harness.Start(t)
-	a, c := guest(t, shared), dial(t, shared)
-
-	for _, source := range []object{
-		{"src-uri": amqpURI(far.Addresses), "src-exchange": "amq.topic", "src-exchange-key": "key"},
-		{"src-uri": "mqtt://" + far.MQTT, "src-topic": "key"},
-		{"src-uri": "mqtt://" + far.MQTT + "?version=3.1.1", "src-topic": "key"},
-	} {
-		isSubscribed := func() bool {
-			queues := trivium(t, far.Addresses, 0, "", "queue", "list")
-			sessions := trivium(t, far.Addresses, 0, "", "session", "list")
-			return strings.Contains(queues+sessions, "shovel")
+	for _, backlog := range [][]string{nil, five} {
+		a, c := guest(t, shared), dial(t, shared)
+		name, from := harness.Name("shovel"), c.fanout()
+		to, _ := a.fullQueue(c)
+		bindings := func() (list []struct{ Destination string }) {
+			body := a.Must(t, "GET", "exchanges/%2F/"+from+"/bindings/source", nil)
+			harness.Must(t, json.Unmarshal([]byte(body), &list))
+			return list
 		}
-		name := harness.Name("shovel")
-		source["dest-queue"] = c.queue(nil)
-		a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": source})
-		a.awaitState(name, "running")
-		wait.Equal(t, "a subscription of the running shovel", true, isSubscribed)
+
+		value := object{"src-uri": amqpURI(shared), "src-exchange": from, "dest-queue": to}
+		a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": value})
+		a.await(name, "an open source", func(s status) bool { return s.Lag != nil })
+		wait.Equal(t, "bindings of the running shovel", 1, func() int { return len(bindings()) })
+		queue := bindings()[0].Destination
+		c.publish(from, "", backlog...)
 
 		a.Must(t, "DELETE", statusPath(name), nil)
 
-		wait.Equal(t, "a subscription of the deleted shovel", false, isSubscribed)
+		wait.Equal(t, "bindings of the deleted shovel", 0, func() int { return len(bindings()) })
+		if backlog != nil {
+			wait.Equal(t, "messages in the queue", len(backlog), func() int { return c.length(queue) })
+			continue
+		}
+		wait.Equal(t, "status of the empty queue", http.StatusNotFound, func() int { return a.Status(t, "GET", "queues/%2F/"+queue) })
 	}
 }
 
 func TestNewShovelResumesTheNamedSessionOfADeletedOne(t *testing.T) {
+	slow.Skip(t)
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
 	name, to := harness.Name("shovel"), c.queue(nil)

@@ -33,8 +33,8 @@ type Dialer interface {
 	OpenSource(ctx context.Context, spec *Spec, uri string, from Resume) (Source, error)
 	// OpenTarget connects to a remote target at one of its URIs.
 	OpenTarget(ctx context.Context, spec *Spec, uri string) (Target, error)
-	// Unsubscribe makes the broker at uri stop collecting messages for a source that is an exchange or an MQTT filter.
-	Unsubscribe(ctx context.Context, spec *Spec, uri string) error
+	// Unbind unbinds the queue through which a shovel reads a remote exchange, and deletes it if it is empty and unused.
+	Unbind(ctx context.Context, spec *Spec, uri string) error
 }
 
 // Config holds the dependencies of a Service.

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The queue or session of a deleted shovel would fill the disk of the remote broker. The shovel's worker ends that
-// subscription, because only the worker knows that it will not subscribe again.
+// The queue of a deleted shovel would fill the disk of the remote broker. The shovel's worker unbinds it, because only
+// the worker knows that it will not bind again. An MQTT session stays, within the broker's limits for offline sessions.
 
 // unsubscribeTimeout is short because a leader change and a shutdown wait for the worker.
 const unsubscribeTimeout = 5 * time.Second
@@ -15,7 +15,7 @@ const unsubscribeTimeout = 5 * time.Second
 // These are the reasons for which a subscription is left in place.
 var (
 	errStoppedSubscriber = errors.New("the shovel was not running, and may be the restored copy of one that is")
-	errNamedSubscriber   = errors.New("another shovel or client may resume a session whose client_id was given")
+	errUnknownBacklog    = errors.New("the MQTT session may have a backlog, which unsubscribing can discard")
 )
 
 // unsubscribeIfDeleted ends the remote subscription of a shovel that is no longer in the catalog. Its source must be closed.
@@ -25,16 +25,20 @@ func (s *Service) unsubscribeIfDeleted(ctx context.Context, spec *Spec) {
 	if exists || !spec.Source.CollectsRemotely() {
 		return
 	}
-	if len(spec.clientsOf(&spec.Source)) > 0 {
-		s.logLeftSubscription(spec, errNamedSubscriber)
+	if spec.Source.Protocol == MQTT {
+		s.logLeftSubscription(spec, errUnknownBacklog)
+		return
+	}
+	if err := checkOwner(s.cfg.View.Directory(), spec); err != nil {
+		s.logLeftSubscription(spec, err)
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, unsubscribeTimeout)
 	defer cancel()
 
-	unsubscribe := func(uri string) (struct{}, error) { return struct{}{}, s.cfg.Remote.Unsubscribe(ctx, spec, uri) }
-	if _, err := dial(&spec.Source, unsubscribe); err != nil {
+	unbind := func(uri string) (struct{}, error) { return struct{}{}, s.cfg.Remote.Unbind(ctx, spec, uri) }
+	if _, err := dial(&spec.Source, unbind); err != nil {
 		s.logLeftSubscription(spec, err)
 	}
 }
