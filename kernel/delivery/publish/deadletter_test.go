@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/slow"
@@ -151,7 +152,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 	sized := atLeastOnce("missing", 0)
 	sized[2] = kernel.Argument{Name: "x-max-length-bytes", Value: int64(most)}
 	for name, args := range map[string][]kernel.Argument{"length": atLeastOnce("missing", most), "bytes": sized} {
-		t.Run(name, func(t *testing.T) {
+		check := func(t *testing.T) {
 			b := brokertest.Open(t, t.TempDir())
 			c := brokertest.Connect(t, b)
 
@@ -163,6 +164,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			}
 			in.Wait(t, most)
 			consumer.Settle(kernel.Reject, 0, 0, most-1)
+			brokertest.Pass(time.Second) // the counts are the same before the rejection is applied
 
 			awaitCounts(t, c, "q", 0, most)
 			p.Token++
@@ -185,7 +187,8 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			if d := time.Since(begin); d >= 15*time.Second {
 				t.Errorf("its deletion took %v", d)
 			}
-		})
+		}
+		t.Run(name, func(t *testing.T) { synctest.Test(t, check) })
 	}
 }
 
