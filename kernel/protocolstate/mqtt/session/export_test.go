@@ -26,3 +26,10 @@ func (s *Service) Counted(tenant string) (sessions, subscriptions int64) {
 	}
 	return sessions, subscriptions
 }
+
+// HasMissedAnAnswer reports whether a data group has ever failed to report its usage within usageWait.
+func (s *Service) HasMissedAnAnswer() bool {
+	s.tallyMu.Lock()
+	defer s.tallyMu.Unlock()
+	return len(s.estimates.silent) > 0
+}

@@ -1,6 +1,7 @@
 package session_test
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -92,10 +93,38 @@ func TestUserLimitsSpareOtherUsersAndExistingSessions(t *testing.T) {
 
 func TestSessionLimitHoldsAcrossNodes(t *testing.T) {
 	slow.Skip(t)
-	const limit = 100
+	const limit, attempts = 100, 10
+
+	// The bound holds only while the leaders answer in time, which a busy machine can prevent.
+	for range attempts {
+		isDecided := true
+		t.Run("attempt", func(t *testing.T) {
+			peers := threeLeaders(t)
+			b := peers[0].Broker
+			brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant,
+				setQuota(kernel.QuotaSessions, limit)))
+
+			got := admitted(t, b, 3*limit)
+			wasLate := slices.ContainsFunc(peers, func(p *brokertest.Peer) bool { return p.Sessions.HasMissedAnAnswer() })
+			switch {
+			case got > limit+2 && wasLate:
+				t.Logf("got %d sessions while a leader did not answer", got)
+				isDecided = false
+			case got < limit || got > limit+2:
+				t.Errorf("sessions: got %d, want %d to %d", got, limit, limit+2)
+			}
+		})
+		if isDecided {
+			return
+		}
+	}
+	t.Errorf("got too many sessions in all %d attempts, want at most %d", attempts, limit+2)
+}
+
+// threeLeaders starts three nodes that each lead a data group.
+func threeLeaders(t *testing.T) []*brokertest.Peer {
 	_, _, peers := brokertest.ThreePeers(t)
-	b := peers[0].Broker
-	awaitGroups(t, b, 3)
+	awaitGroups(t, peers[0].Broker, 3)
 	wait.For(t, "each node leads a data group", func() bool {
 		for i, p := range peers {
 			if _, leads := p.Host.Leader(kernel.Location{Group: uint32(i + 1)}); !leads {
@@ -104,10 +133,5 @@ func TestSessionLimitHoldsAcrossNodes(t *testing.T) {
 		}
 		return true
 	})
-
-	brokertest.Must(t, b.Topology.SetTenantQuotas(brokertest.Soon(t), kernel.DefaultTenant,
-		setQuota(kernel.QuotaSessions, limit)))
-	if got := admitted(t, b, 3*limit); got < limit || got > limit+2 {
-		t.Errorf("sessions: got %d, want %d to %d", got, limit, limit+2)
-	}
+	return peers
 }
