@@ -28,7 +28,7 @@ simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with spli
 	TEST_HISTORIES=$(or $(DISKS),20000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestStorageFaultHistories$$' -v ./kernel/datagroup/store
 	TEST_HISTORIES=$(or $(STREAMS),1000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
-test-cluster: build ## inject each fault once on three nodes and measure failover (90 minutes; needs root)
+test-cluster: build ## inject each fault once on three nodes and measure failover (two hours; needs root)
 	export $(USE_BIN) TEST_NEMESES=1; status=0; \
 	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/failures/cluster/... ./integration/support/harness || status=1; \
 	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/operations/backup ./integration/protocols/mixed ./integration/failures/memory \

@@ -3,7 +3,10 @@ package definitions
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -69,13 +72,44 @@ func TestRenamingABusyShovelLosesNothing(t *testing.T) {
 	}
 }
 
-func TestPlanSaysThatAPrunedShovelLeavesItsMQTTSession(t *testing.T) {
-	slow.Skip(t)
-	n := start(t)
-	const queue = "queues: [{vhost: /, name: out}]"
-	n.run(0, "apply --yes", queue+`
-parameters: [{vhost: /, component: shovel, name: s, value: {src-uri: "mqtt://`+n.MQTT+`", src-topic: t, dest-queue: out}}]`)
-	wait.For(t, "a running shovel", func() bool { return strings.Contains(n.API().Must(t, "GET", "shovels", nil), `"running"`) })
+// mqttShovelFile takes the address of a broker, the version of MQTT, and the URL of a web service.
+const mqttShovelFile = `
+parameters:
+- {vhost: /, component: shovel, name: s, value: {src-uri: "mqtt://%s?version=%s", src-topic: t, dest-uri: "%s"}}`
 
-	n.run(0, "apply --yes --prune shovels", queue, "its session stays at the other broker")
+func TestPruningSparesAShovelUntilItsMQTTSessionIsEmpty(t *testing.T) {
+	slow.Skip(t)
+	const (
+		count     = 100
+		emptyFile = "vhosts: [{name: /}]"
+	)
+
+	for _, version := range []string{"5", "3.1.1"} {
+		t.Run(version, func(t *testing.T) {
+			n := start(t)
+			awaitNoLag := func() {
+				wait.For(t, "a lag of 0", func() bool { return strings.Contains(n.API().Must(t, "GET", "shovels", nil), `"lag":0`) })
+			}
+
+			var requests atomic.Int64
+			held, release := context.WithCancel(t.Context())
+			defer release()
+			service := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+				requests.Add(1)
+				<-held.Done()
+			}))
+			t.Cleanup(service.Close)
+
+			n.run(0, "apply --yes", fmt.Sprintf(mqttShovelFile, n.MQTT, version, service.URL))
+			awaitNoLag()
+			publish(t, n.channel("/"), "amq.topic", "t", count)
+			wait.For(t, "the first request", func() bool { return requests.Load() > 0 })
+			n.run(1, "apply --yes --prune shovels", emptyFile, "backlog")
+
+			release()
+			wait.For(t, "a request for each message", func() bool { return requests.Load() >= count })
+			awaitNoLag()
+			n.run(0, "apply --yes --prune shovels", emptyFile, "its session stays at the other broker")
+		})
+	}
 }

@@ -97,10 +97,15 @@ func (c *Changes) groupBacklog(ctx context.Context, g status.ShareGroup, wait ti
 func (c *Changes) remoteBacklog(ctx context.Context, spec *shovel.Spec, wait time.Duration) int64 {
 	describe := func() shovel.Status { return c.b.Shovels.Describe(ctx, []*shovel.Spec{spec})[0] }
 
-	// Only a running shovel knows what waits at another broker. A queue or topic there keeps its messages without the
-	// shovel, whereas a subscription is abandoned. MQTT never reports a length, but a running shovel takes what comes.
-	first := describe()
-	if spec.Source.CollectsRemotely() && first.State != shovel.Running {
+	// Only a running shovel knows what waits at another broker, and over MQTT only once it has nearly caught up.
+	var first shovel.Status
+	pollUntil(ctx, wait, func() bool {
+		first = describe()
+		return first.Lag >= 0 || first.State != shovel.Running || !spec.Source.CollectsRemotely()
+	})
+
+	// A queue or topic there keeps its messages without the shovel, whereas a subscription is abandoned.
+	if spec.Source.CollectsRemotely() && (first.Lag < 0 || first.State != shovel.Running) {
 		return first.Lag
 	}
 

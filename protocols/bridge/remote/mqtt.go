@@ -221,11 +221,16 @@ type mqttSource struct {
 	mqttConn
 	filter string
 	buffer *prefetch
+	lag    *mqttLag
 	acked  time.Time // of the latest acknowledgement
 }
 
 func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Source, error) {
-	s := &mqttSource{filter: spec.Source.Topic, buffer: newPrefetch(spec.PrefetchCount())}
+	s := &mqttSource{
+		filter: spec.Source.Topic,
+		buffer: newPrefetch(spec.PrefetchCount()),
+		lag:    newMQTTLag(spec.PrefetchCount()),
+	}
 	config := paho.ClientConfig{
 		EnableManualAcknowledgment: true,
 		SendAcksInterval:           ackInterval,
@@ -290,6 +295,7 @@ func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 		publication.Properties = []byte{0}
 		m.View, _ = viewOfMQTT(&publication)
 	}
+	s.lag.arrive()
 	s.buffer.add(m, len(p.Payload)+len(properties))
 	return true, nil
 }
@@ -310,6 +316,7 @@ func (s *mqttSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 // Settle implements shovel.Source.
 func (s *mqttSource) Settle(_ context.Context, batch []*shovel.Message) error {
 	s.acked = time.Now()
+	s.lag.settle(len(batch))
 	for _, m := range batch {
 		if err := s.client.Ack(m.Receipt.(*paho.Publish)); err != nil {
 			return err
@@ -318,8 +325,8 @@ func (s *mqttSource) Settle(_ context.Context, batch []*shovel.Message) error {
 	return nil
 }
 
-// Lag implements shovel.Source. MQTT does not tell how many messages wait.
-func (*mqttSource) Lag(context.Context) (int64, error) { return -1, nil }
+// Lag implements shovel.Source. It is an estimate; see mqttLag.
+func (s *mqttSource) Lag(context.Context) (int64, error) { return s.lag.estimate(), nil }
 
 // Close implements shovel.Source.
 func (s *mqttSource) Close() {
