@@ -111,7 +111,8 @@ func (c *Changes) remoteBacklog(ctx context.Context, spec *shovel.Spec, wait tim
 
 	hasCaughtUp := func() bool {
 		now := describe()
-		return now.Lag == 0 || now.Moved+now.Filtered >= first.Moved+first.Filtered+uint64(first.Lag)
+		hasMovedLag := now.Moved+now.Filtered >= first.Moved+first.Filtered+uint64(first.Lag)
+		return now.Lag == 0 || (hasMovedLag && spec.Source.Protocol != shovel.MQTT) // MQTT's lag is a lower bound
 	}
 	if first.Lag <= 0 || pollUntil(ctx, wait, hasCaughtUp) {
 		return 0
