@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 )
 
@@ -35,20 +36,31 @@ func (r DiscardReason) Advice(from *DiscardSource) string {
 		}
 		return "Give the user write permission on the name. " +
 			"Or, if the queue's readers may have the topic, also with slashes for its dots, run: " +
-			Command(from.Tenant, []string{"binding", "create", "--key=" + from.Queue}, ExchangeTopic, from.Queue)
+			from.command([]string{"binding", "create", "--key=" + from.Queue}, ExchangeTopic, from.Queue)
 	case DiscardPublishDenied:
 		return "Correct the topic in the client, or allow it. To see which rule or permission decides, run: " +
-			Command(from.Tenant, []string{"rule", "test"}, cmp.Or(from.User, "USER"), "mqtt", from.Topic)
+			from.command([]string{"rule", "test"}, cmp.Or(from.User, "USER"), "mqtt", from.Topic)
 	case DiscardOwnerDenied:
 		return "If the message should arrive, give the user the right to read it, " +
 			"or make the binding or log again as another user. To see the user's rules, run: " +
-			Command(from.Tenant, []string{"rule", "list"}, cmp.Or(from.User, "USER"))
+			from.command([]string{"rule", "list"}, cmp.Or(from.User, "USER"))
 	case DiscardMQTTOff:
 		return "If the queue's readers may have the MQTT topic, run: " +
-			Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
+			from.command([]string{"topic", "receive-mqtt"}, from.Queue)
 	case DiscardUnroutable:
 		return "Bind a queue, or correct the routing key. To see where it leads, run: " +
-			Command(from.Tenant, []string{"explain", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)
+			from.command([]string{"explain", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)
 	}
 	return cmp.Or(discardAdvice[r], "See the warnings in the node's log.")
+}
+
+// command returns a Command in the tenant of the source, unless clone may have shortened one of the names in it.
+func (s *DiscardSource) command(words []string, arguments ...string) string {
+	for _, name := range []string{s.Tenant, s.User, s.Queue, s.Exchange, s.Topic} {
+		isUsed := name == s.Tenant || name == s.Exchange || slices.Contains(arguments, name)
+		if isUsed && len(name) == maxExampleText {
+			return noCommand
+		}
+	}
+	return Command(s.Tenant, words, arguments...)
 }

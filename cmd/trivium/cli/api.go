@@ -264,8 +264,17 @@ func describeError(reason string, at *url.URL, tenant string) string {
 var vhostWord = regexp.MustCompile(`(^|[ (])vhost( '| limit | [^' ]+ not found)`)
 
 // sayTenant replaces "vhost" with "tenant" in a message of the broker. The broker keeps RabbitMQ's wording for the sake
-// of RabbitMQ's clients.
-func sayTenant(message string) string { return vhostWord.ReplaceAllString(message, "${1}tenant${2}") }
+// of RabbitMQ's clients. The text from a suggested command on stays as it is, because the command must keep its names.
+func sayTenant(message string) string {
+	end := len(message)
+	if command := quotingCommand.FindStringIndex(message); command != nil {
+		end = command[0]
+	}
+	return vhostWord.ReplaceAllString(message[:end], "${1}tenant${2}") + message[end:]
+}
+
+// quotingCommand matches a result of kernel.Command up to its first quoted word.
+var quotingCommand = regexp.MustCompile(`trivium( [\w./:=-]+)+ '`)
 
 // describeNotFound returns the message for a 404 response from an API URL. tenant is the selected tenant, or empty.
 func describeNotFound(at *url.URL, tenant string) string {

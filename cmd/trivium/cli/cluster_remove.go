@@ -86,8 +86,8 @@ func removeAndWait(c *client, node string, force bool) error {
 	}
 	if pending.Groups != nil {
 		return fmt.Errorf("the removal of node %s is not finished and continues in the background: %v; "+
-			"follow it with `trivium cluster status`, or cancel it with `trivium cluster remove %[1]s --cancel`",
-			cell(node), removalText(&pending))
+			"follow it with `trivium cluster status`, or cancel it with `%s`",
+			cell(node), removalText(&pending), kernel.Command("", []string{"cluster", "remove", "--cancel"}, node))
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,11 @@ const (
 	completionTimeout = time.Second
 	noFiles           = cobra.ShellCompDirectiveNoFileComp
 )
+
+// plainName matches the names that are completed: those that need no quoting in any shell, and cannot be a flag.
+// Clients choose names, and bash inserts the common prefix of several without quotes. The next Tab evaluates the line,
+// so it would run a command in a name, or obey a flag such as --url.
+var plainName = regexp.MustCompile(`^[\pL\pN_./][\pL\pM\pN_./:@+-]*$`)
 
 // completionLists has the request for the names of each kind of object.
 var completionLists = map[string]listCall{
@@ -112,7 +118,9 @@ func completions(cmd *cobra.Command, kind, prefix string) []string {
 
 	select {
 	case names := <-found:
-		return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) || cell(name) != name })
+		return slices.DeleteFunc(names, func(name string) bool {
+			return !strings.HasPrefix(name, prefix) || !plainName.MatchString(name)
+		})
 	case <-ctx.Done():
 		return nil
 	}

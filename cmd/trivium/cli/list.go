@@ -3,9 +3,13 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
+	"io"
 	"math"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 )
@@ -29,8 +33,9 @@ type listOptions struct {
 	columns   []column
 	sortField string // empty for the order of the API
 	noHeaders bool
-	onlyNames bool     // columns has just the name
-	oneWord   []string // see oneWordColumns
+	onlyNames bool      // columns has just the name
+	oneWord   []string  // see oneWordColumns
+	notices   io.Writer // standard error
 }
 
 // listCommand returns a command that prints the response to one request.
@@ -81,6 +86,7 @@ func (a *app) asList(columns []column, cmd *cobra.Command) *cobra.Command {
 
 		a.list.columns = map[string][]column{"table": usual, "wide": all, "name": {name}}[a.format]
 		a.list.oneWord = oneWordColumns[cmd.Parent().Name()]
+		a.list.notices = cmd.ErrOrStderr()
 		a.list.onlyNames = a.format == "name"
 		if a.list.columns != nil {
 			a.format = "table"
@@ -100,13 +106,32 @@ func (a *app) printList(rows rawList) error {
 	}
 
 	var t table
+	omitted := 0
 	for _, name := range distinctNames(rows, a.list.columns[0].field) {
 		if slices.Contains(a.list.oneWord, "name") {
 			name = oneWord.Replace(name)
 		}
-		t.add(name)
+		if survivesXargs(name) {
+			t.add(name)
+		} else {
+			omitted++
+		}
+	}
+
+	if omitted > 0 {
+		fmt.Fprintf(a.list.notices, "trivium: left out %d of the names, which xargs would split, unquote or pass as a flag; "+
+			"-o json lists all names\n", omitted)
 	}
 	return t.write(a.out)
+}
+
+// survivesXargs reports whether a line with name reaches the command of xargs as that name, and as no flag. A table
+// replaces control characters, and JSON has replaced invalid UTF-8 by utf8.RuneError, so such a line would be another name.
+func survivesXargs(name string) bool {
+	isChanged := func(r rune) bool {
+		return unicode.IsSpace(r) || unicode.IsControl(r) || r == utf8.RuneError || strings.ContainsRune(`'"\`, r)
+	}
+	return !strings.HasPrefix(name, "-") && !strings.ContainsFunc(name, isChanged)
 }
 
 // distinctNames returns each name in rows once, although objects of different kinds may share it. It leaves out the

@@ -42,10 +42,14 @@ A command refuses a flag that it would ignore, such as --tenant for a user or ro
 A list has one line for each object, with - for an empty cell or a rate that is zero or unknown.
 Lists take --no-headers and --sort-by COLUMN.
 With -o wide they have all columns, and with -o name only the names in the selected tenant.
+Clients choose names, so -o name leaves out those that xargs would split, unquote or pass as a flag, and says so on standard error.
+These are names with white space, control characters, quotes, backslashes or invalid UTF-8, and names that begin with a dash. -o json has all names.
 Tables round sizes, rates and durations; -o json has the exact values and the field names of the HTTP API.
 
 A change says what it did on standard error.
 At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
+A command that Trivium suggests quotes its names for sh, bash, zsh and fish 3.4 or later.
+Tab completes only names that need no quotes: letters, digits and _ . / and, after the first character, also : @ + and -.
 To let Tab complete names, see ` + "`trivium completion --help`" + `.
 `
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/cmd/trivium/server"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -198,10 +199,7 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 	}
 
 	for _, spec := range stopped {
-		fmt.Fprintf(r.out, "  trivium shovel start --tenant %s -- %s\n", shellWord(spec.Tenant), shellWord(spec.Name))
+		fmt.Fprintf(r.out, "  %s\n", kernel.Command(spec.Tenant, []string{"shovel", "start"}, spec.Name))
 	}
 	return nil
 }
-
-// shellWord quotes a name for a POSIX shell.
-func shellWord(name string) string { return "'" + strings.ReplaceAll(cell(name), "'", `'\''`) + "'" }

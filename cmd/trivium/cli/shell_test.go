@@ -83,8 +83,8 @@ func TestEveryListHasOneLineForEachObjectAndTheSharedFlags(t *testing.T) {
 				return
 			}
 			requests, lines := listed(t, cmd, "-o name", long, names[0])
-			if want := []string{long, "z???"}; !slices.Equal(lines, want) {
-				t.Errorf("-o name: got %q, want %q", lines, want)
+			if len(lines) != 2 || !strings.Contains(lines[0], "left out 1 ") || lines[1] != long {
+				t.Errorf("-o name: got %q, want a notice about one name, and %q", lines, long)
 			}
 			if !slices.Contains(global, cmd.Parent().Name()) && !strings.Contains(requests[0].path, "%2F") {
 				t.Errorf("-o name: got a request for %s, want one for the default tenant", requests[0].path)

@@ -248,7 +248,8 @@ func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 
 		if move.Reason != reason && move.Reason != "" && a.format == "table" {
 			reason = move.Reason
-			fmt.Fprintf(a.out, "waiting: %s; `trivium shovel delete %s` cancels the move\n", cell(sayTenant(reason)), name)
+			cancel := kernel.Command(a.selectedTenant().VHost, []string{"shovel", "delete"}, name)
+			fmt.Fprintf(a.out, "waiting: %s; `%s` cancels the move\n", cell(sayTenant(reason)), cancel)
 		}
 	}
 

@@ -60,8 +60,18 @@ func (a *app) printProblems(problems []api.Problem) {
 		fmt.Fprintf(a.out, "  Since:  %s (%v)\n", since.Format(time.DateTime), max(time.Since(since), 0).Round(time.Second))
 		fmt.Fprintf(a.out, "  Detail: %s\n",
 			onLines(sayTenant(p.Message), " For example: ", " Cause: ", " Last success: ", " Not checked: "))
-		fmt.Fprintf(a.out, "  To do:  %s\n\n", strings.Replace(cell(p.Advice), "run: ", "run:"+nextLine, 1))
+		fmt.Fprintf(a.out, "  To do:  %s\n\n", commandOnItsLine(cell(p.Advice)))
 	}
+}
+
+// commandOnItsLine moves the command that follows "run:" in an advice to a line of its own. It changes nothing within
+// a command, whose names may contain the same words.
+func commandOnItsLine(advice string) string {
+	before, command, found := strings.Cut(advice, ": trivium ")
+	if !found || !strings.HasSuffix(before, "run") {
+		return advice
+	}
+	return before + ":" + nextLine + "trivium " + command
 }
 
 // nextLine begins an indented line that continues the value of a problem's field.
