@@ -51,7 +51,7 @@ func CheckPattern(text string) error {
 	if len(text) > MaxPattern {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text[:32]+"...", "a pattern is at most %d bytes long", MaxPattern)
 	}
-	if _, err := pattern.Check(expand(text, "", "", "", regexp.QuoteMeta)); err != nil {
+	if _, err := pattern.Check(expand(text, "", "", "", quoteLiteral)); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "invalid regular expression: %v", err)
 	}
 	return nil
@@ -154,13 +154,19 @@ const matchNothing = `(?:\b\B)`
 // example, "dev/1.2/+" gives "dev.1/2.*". A literal "*" becomes NUL, which no MQTT name contains.
 var levelKey = strings.NewReplacer("/", ".", ".", "/", "+", "*", "*", "\x00")
 
+// quoteLiteral returns an expression that matches value. It also escapes dashes, which would form a range where a
+// pattern has the variable within brackets, as in [{client_id}].
+func quoteLiteral(value string) string {
+	return strings.ReplaceAll(regexp.QuoteMeta(value), "-", `\-`)
+}
+
 // quoteLevel returns an expression that matches value within one level of a levelKey.
 // As in Mosquitto's ACL patterns, a value with a wildcard or separator matches nothing.
 func quoteLevel(value string) string {
 	if strings.ContainsAny(value, "+#/\x00") {
 		return matchNothing
 	}
-	return regexp.QuoteMeta(levelKey.Replace(value))
+	return quoteLiteral(levelKey.Replace(value))
 }
 
 // quoteBinding returns an expression that matches value in a binding key. A value
@@ -171,5 +177,5 @@ func quoteBinding(value string) string {
 			return matchNothing
 		}
 	}
-	return regexp.QuoteMeta(value)
+	return quoteLiteral(value)
 }

@@ -2,6 +2,7 @@ package access
 
 import (
 	"fmt"
+	"regexp"
 	"testing"
 )
 
@@ -26,5 +27,15 @@ func TestLargePatternsStayWithinCache(t *testing.T) {
 
 	if ps.bytes > cacheBytes || len(ps.kept) == len(held) {
 		t.Errorf("the cache holds %d patterns of %d bytes, want at most %d bytes", len(ps.kept), ps.bytes, cacheBytes)
+	}
+}
+
+func TestDashInAClientIDFormsNoRange(t *testing.T) {
+	for _, quote := range []func(string) string{quoteLiteral, quoteLevel, quoteBinding} {
+		expanded := regexp.MustCompile(expand("^[{client_id}]$", "anna", "/", "a-z", quote))
+
+		if expanded.MatchString("m") || !expanded.MatchString("-") {
+			t.Errorf("got the expression %s, want one that matches a dash, and not m", expanded)
+		}
 	}
 }

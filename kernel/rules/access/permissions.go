@@ -1,7 +1,6 @@
 package access
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -47,7 +46,7 @@ func (r *Rights) keyByPattern(act kernel.Action, exchange, key string) Decision 
 	if act == kernel.Read {
 		return r.byTopicPermission(n, act, key, quoteBinding)
 	}
-	return r.byTopicPermission(n, act, key, regexp.QuoteMeta)
+	return r.byTopicPermission(n, act, key, quoteLiteral)
 }
 
 // nameByPattern decides whether the topic permission at kernel.ExchangeTopic allows an MQTT topic name or
@@ -66,7 +65,7 @@ func (r *Rights) nameByPattern(act kernel.Action, name string) Decision {
 
 	// A publish also reaches AMQP bindings, under a routing key that may differ.
 	if d.Allowed && act == kernel.Write && strings.ContainsAny(name, ".*") {
-		return r.byTopicPermission(n, act, kernel.KeyOfName(name), regexp.QuoteMeta)
+		return r.byTopicPermission(n, act, kernel.KeyOfName(name), quoteLiteral)
 	}
 	return d
 }

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -98,7 +97,7 @@ func (r *Rights) hasAccess() bool { return r != nil && (len(r.patterns) > 0 || r
 // matcher returns the matcher of a rule's pattern. A pattern with variables is specific to the connection, so
 // it is compiled at its first use and kept out of the shared cache.
 func (r *Rights) matcher(text string) matcher {
-	expanded := expand(text, r.id.Name(), r.id.Tenant, r.client, regexp.QuoteMeta)
+	expanded := expand(text, r.id.Name(), r.id.Tenant, r.client, quoteLiteral)
 	if expanded == text {
 		return r.dir.compiled.get(text)
 	}
