@@ -47,6 +47,8 @@ func TestSystemdPackageLifecycle(t *testing.T) {
 					after, read(t, packagedConfig), before)
 			}
 
+			wantOutput(t, "640 root trivium", "stat -c '%%a %%U %%G' "+packagedConfig)
+
 			sh(t, "systemctl stop trivium; %s", p.install)
 			wantFailure(t, "inactive", "systemctl is-active trivium")
 

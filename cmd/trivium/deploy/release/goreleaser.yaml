@@ -77,7 +77,7 @@ nfpms:
       - src: cmd/trivium/deploy/package/trivium.yaml
         dst: /etc/trivium/trivium.yaml
         type: config|noreplace
-        file_info: {mode: 0644}
+        file_info: {mode: 0640} # it may hold secrets; postinst sets its group
       - src: cmd/trivium/deploy/package/environment
         dst: /etc/trivium/environment
         type: config|noreplace

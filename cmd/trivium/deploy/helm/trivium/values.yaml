@@ -79,6 +79,9 @@ config:
     format: json
 
 service:
+  # LoadBalancer and NodePort expose every listener that is on: AMQP, MQTT, Kafka, and the HTTP API with the console
+  # and the metrics. The plain listeners are among them, and carry passwords unencrypted, unless tls.only is set.
+  # To expose only some ports, keep ClusterIP and add a Service of your own.
   # Kafka clients outside Kubernetes also need externalKafka.
   type: ClusterIP
   annotations: {}
@@ -89,6 +92,7 @@ externalKafka:
   # The host:port at which clients reach node {id}, such as "kafka-{id}.example.com:9093" or,
   # for NodePort, "k8s.example.com:3009{id}".
   address: ""
+  # These Services expose only that Kafka listener. Without TLS, it carries passwords and records unencrypted.
   type: LoadBalancer
   # {id} is replaced in these too.
   annotations: {}
