@@ -196,6 +196,7 @@ func (b *Broker) nodeConfig(discards *kernel.Discards, systemClock func() time.T
 		Cluster:     cfg.Cluster,
 		Limits:      limits,
 		CacheBytes:  cmp.Or(cfg.Limits.CacheBytes, 64<<20),
+		ReaderBytes: cfg.Limits.ReaderBytes,
 		MemoryBytes: cfg.Limits.MemoryBytes,
 		Now:         systemClock,
 		Logger:      b.log,

@@ -99,6 +99,8 @@ type Limits struct {
 	MemoryBytes int64
 	// CacheBytes is the most memory for cached records and index pages; see log.Cache. Default 64 MiB.
 	CacheBytes int64
+	// ReaderBytes is the most memory for the batches that consumers are reading. Default 256 MiB.
+	ReaderBytes int64
 
 	Store    node.StoreLimits
 	Topology topology.Limits

@@ -44,6 +44,7 @@ type Config struct {
 	Cluster     Cluster
 	Limits      store.Limits
 	CacheBytes  int64 // memory for records not yet flushed to segments
+	ReaderBytes int64 // see log.Cache.LimitReaders
 	MemoryBytes int64 // limit of the memory alarm; 0 disables it
 	// Accounts holds the memory of the tenants. It may be nil.
 	Accounts *account.Ledger

@@ -62,6 +62,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 
 	unit := datadir.LogUnit(fsys, dir)
 	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
+	n.cache.LimitReaders(n.cfg.ReaderBytes)
 	n.bucket = n.openBucket()
 	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{
 		FileSize:  unit,

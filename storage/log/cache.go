@@ -11,11 +11,12 @@ import (
 // Cache holds data that can be reread or recomputed: bodies of log entries, batches and index pages of segments, and
 // decompressed batches. One cache serves all logs of a node and limits the total size of that data in bytes. Evicted
 // slices stay valid for readers that still hold them. The cache also limits the number of files that the logs keep
-// open.
+// open, and the batches that their cursors hold.
 //
 // Eviction uses the second-chance algorithm. See cacheLimit for how much it holds.
 type Cache struct {
 	files openFiles
+	held  heldBatches
 
 	mu     sync.Mutex
 	limit  cacheLimit
@@ -73,6 +74,9 @@ func NewCache(max int64) *Cache {
 	}
 	c := &Cache{limit: newCacheLimit(max), blocks: make(map[blockKey]*blockItem)}
 	c.ring.prev, c.ring.next = &c.ring, &c.ring
+	c.held.limit = DefaultReaderBytes
+	c.held.slots = make(map[*batchSlot]struct{})
+	c.held.holders = make(map[batchMemory]int)
 	return c
 }
 

@@ -228,6 +228,7 @@ func (p *process) limits(loaded *config.Loaded, memory int64) broker.Limits {
 	l := p.config.Limits()
 	l.MemoryBytes = memory
 	l.CacheBytes = int64(p.memory.Cache)
+	l.ReaderBytes = int64(p.bufferLimit(256 << 20))
 	l.Retained.Memory = int64(p.memory.Retained)
 	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(p.memory.InFlight), int64(p.memory.Volatile)
 	l.Store.FlushBytes = int64(p.config.Storage.FlushSize)

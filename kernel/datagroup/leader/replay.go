@@ -338,6 +338,9 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 	if !p.resolveStart() {
 		next = waitRetry
 	}
+
+	var pinned store.PinnedBatches
+	entered := p.cursor.EnteredBytes()
 	for examined := 0; examined < replayRecords && len(r.views) < limit &&
 		bytes < replayBytes && next == waitNothing; examined++ {
 		switch v, err := p.cursor.Next(); {
@@ -350,7 +353,9 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 		case v == nil:
 			next = waitAppend
 		case r.selects(v):
-			r.views, bytes = append(r.views, *v), bytes+v.Size
+			r.views = append(r.views, *pinned.Keep(v, p.cursor.Cursor.Cursor, entered))
+			entered = p.cursor.EnteredBytes()
+			bytes += v.Size
 		}
 	}
 

@@ -104,6 +104,7 @@ type shard struct {
 	urgent     bool
 	dead       []sharegroup.Dead
 	views      []record.View
+	pinned     PinnedBatches // by views
 	batch      []kernel.Delivery
 	bytes      int              // of the records in batch
 	parts      []sharegroup.Run // see read
