@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -104,70 +103,6 @@ const throttleThreshold = 200 * time.Millisecond
 
 // maxProduceParts limits the number of topics and partitions in one request.
 const maxProduceParts = 100_000
-
-// checkProduce counts the array elements of a Produce request before it is decoded.
-// The request may be large and its elements small, so decoding it could multiply its
-// size.
-func checkProduce(version int16, body []byte) error {
-	flexible := version >= 9
-	b := kbin.Reader{Src: body}
-	tags := int64(0) // tagged fields count too, because the decoder keeps unknown tags in maps
-	length, skip := b.ArrayLen, func() {}
-	if flexible {
-		length, skip = b.CompactArrayLen, func() { tags += skipCountedTags(&b) }
-		b.UnsafeCompactNullableString()
-	} else {
-		b.UnsafeNullableString()
-	}
-
-	b.Int16()
-	b.Int32()
-	parts := int64(0)
-	for topics := length(); topics > 0 && b.Ok(); topics-- {
-		switch {
-		case version >= 13:
-			b.Uuid()
-		case flexible:
-			b.UnsafeCompactString()
-		default:
-			b.UnsafeString()
-		}
-
-		n := length()
-		parts += 1 + int64(max(n, 0))
-		if parts > maxProduceParts {
-			return fmt.Errorf("%w: produce to more than %d partitions", errFrame, maxProduceParts)
-		}
-
-		for ; n > 0 && b.Ok(); n-- {
-			b.Int32()
-			if flexible {
-				b.CompactNullableBytes()
-			} else {
-				b.NullableBytes()
-			}
-			skip()
-		}
-		skip()
-	}
-	skip()
-
-	if tags > maxProduceParts {
-		return fmt.Errorf("%w: produce request with more than %d tagged fields", errFrame, maxProduceParts)
-	}
-	if !b.Ok() {
-		return fmt.Errorf("%w: produce request of %d bytes", errFrame, len(body))
-	}
-	return nil
-}
-
-// skipCountedTags skips tagged fields and returns their number.
-func skipCountedTags(b *kbin.Reader) int64 {
-	ahead := *b
-	count := ahead.Uvarint()
-	kmsg.SkipTags(b)
-	return int64(count)
-}
 
 // produceTarget returns the topic to produce to, or the error code for all its
 // partitions.

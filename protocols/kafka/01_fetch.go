@@ -42,7 +42,17 @@ const readCommitted = 1
 // maxWait caps the max_wait of a request.
 const maxWait = 5 * time.Minute
 
+// maxLargeWait caps the max_wait of a request whose partitions make it a large reply; see responseMemory.
+const maxLargeWait = 5 * time.Second
+
 func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
+	// A small request can stand for all partitions of its session.
+	sessionSize := c.srv.fetchSessions.size(req.SessionID) * bytesPerElement
+	r.postponed = sessionSize > maxUnsent/2 && c.responses.isFull()
+	if r.postponed {
+		return
+	}
+
 	f := &fetch{conn: c, version: req.Version, correlation: r.correlation}
 	var code int16
 	f.session, code = c.srv.fetchSessions.open(c.client.Identity(), req, time.Now())
@@ -69,6 +79,13 @@ func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 	for i := range req.Topics {
 		f.add(&req.Topics[i])
 	}
+
+	// The partitions are charged as a part of the reply. If they are many, others may be waiting for that memory.
+	size := (len(f.topics) + len(f.parts)) * bytesPerElement
+	if size > smallResponse {
+		f.read.Wait = min(f.read.Wait, maxLargeWait)
+	}
+	c.responses.hold(r, size)
 	r.later(f.respond)
 }
 

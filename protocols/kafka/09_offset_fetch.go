@@ -27,8 +27,17 @@ import (
 
 func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
 	if req.Version >= 8 {
-		for i := range req.Groups {
-			resp.Groups = append(resp.Groups, c.fetchStable(req, &req.Groups[i]))
+		type group = kmsg.OffsetFetchRequestGroup
+		groups, wantsAll := mergeOffsetGroups(req.Groups, func(g *group) (string, *[]kmsg.OffsetFetchRequestGroupTopic) {
+			return g.Group, &g.Topics
+		})
+
+		resp.Groups = make([]kmsg.OffsetFetchResponseGroup, len(groups))
+		for i := range groups {
+			if wantsAll[groups[i].Group] && groups[i].Topics != nil {
+				c.addCommittedPartitions(req.Version, &groups[i])
+			}
+			resp.Groups[i] = c.fetchStable(req, &groups[i])
 		}
 		return
 	}
@@ -63,6 +72,23 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 	}
 }
 
+// addCommittedPartitions adds the partitions that have an offset to those that q names.
+func (c *conn) addCommittedPartitions(version int16, q *kmsg.OffsetFetchRequestGroup) {
+	all := *q
+	all.Topics = nil
+
+	for _, t := range c.fetchGroup(version, &all).Topics {
+		asked := kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic}
+		if version >= 10 {
+			asked = kmsg.OffsetFetchRequestGroupTopic{TopicID: t.TopicID}
+		}
+		for _, p := range t.Partitions {
+			asked.Partitions = append(asked.Partitions, p.Partition)
+		}
+		q.Topics = append(q.Topics, asked)
+	}
+}
+
 // fetchGroup returns the requested offsets of one group.
 func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
 	out := kmsg.NewOffsetFetchResponseGroup()
@@ -87,6 +113,11 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 		out.Topics = c.allOffsets(offsets)
 		return out
 	}
+
+	type topic = kmsg.OffsetFetchRequestGroupTopic
+	q.Topics = mergeTopics(q.Topics,
+		func(t *topic) topicKey { return topicKey{t.Topic, t.TopicID} },
+		func(t *topic) *[]int32 { return &t.Partitions })
 
 	for i := range q.Topics {
 		qt := &q.Topics[i]

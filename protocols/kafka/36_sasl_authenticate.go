@@ -100,6 +100,10 @@ func isTransient(err error) bool {
 // bareSASL handles a raw frame after SaslHandshake v0. A failure closes the
 // connection.
 func (c *conn) bareSASL(frame []byte) error {
+	if limit := frameLimit(keyBareSASL); len(frame) > limit {
+		return fmt.Errorf("%w: SASL message of %d bytes, the limit is %d", errFrame, len(frame), limit)
+	}
+
 	challenge, err := c.sasl(frame)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errLoginRefused, err)
@@ -108,10 +112,7 @@ func (c *conn) bareSASL(frame []byte) error {
 	if err != nil {
 		return err
 	}
-	if challenge == nil {
-		challenge = []byte{}
-	}
-	r.sendRaw(challenge)
+	r.sendRaw(frameOf(challenge))
 	return nil
 }
 

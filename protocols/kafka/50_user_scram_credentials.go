@@ -25,7 +25,8 @@ func (c *conn) handleDescribeUserSCRAMCredentials(
 ) {
 	if err := c.allowMonitor(kernel.OpDescribe); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = clusterAdminCode(err), message(err)
-		for _, q := range req.Users {
+		name := func(q *kmsg.DescribeUserSCRAMCredentialsRequestUser) string { return q.Name }
+		for _, q := range mergeBy(req.Users, name, nil) {
 			resp.Results = append(resp.Results,
 				kmsg.DescribeUserSCRAMCredentialsResponseResult{User: q.Name, ErrorCode: resp.ErrorCode})
 		}

@@ -14,20 +14,10 @@ func (c *conn) handleDescribeProducers(req *kmsg.DescribeProducersRequest, resp 
 	ctx, cancel := context.WithTimeout(c.drain, leaderWaitTimeout)
 	defer cancel()
 
-	type named struct {
-		topic     string
-		partition int32
-	}
-
-	seen := make(map[named]bool) // a repeated partition would multiply the size of the response
 	for _, qt := range req.Topics {
 		rt := kmsg.DescribeProducersResponseTopic{Topic: qt.Topic}
 		t, code := c.topicFor(kernel.OpRead, false, kernel.TopicID{}, qt.Topic)
 		for _, index := range qt.Partitions {
-			if seen[named{qt.Topic, index}] {
-				continue
-			}
-			seen[named{qt.Topic, index}] = true
 			rp := kmsg.DescribeProducersResponseTopicPartition{Partition: index, ErrorCode: code}
 			if code == 0 {
 				c.describeProducers(ctx, t, &rp)

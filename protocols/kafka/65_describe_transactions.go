@@ -14,7 +14,7 @@ import (
 )
 
 // DescribeTransactions, version 0 (KIP-664). It omits the topics on which the user has no
-// permission, and answers a repeated ID once.
+// permission.
 
 func (c *conn) handleDescribeTransactions(req *kmsg.DescribeTransactionsRequest, resp *kmsg.DescribeTransactionsResponse) {
 	if len(req.TransactionalIDs) == 0 {
@@ -22,13 +22,7 @@ func (c *conn) handleDescribeTransactions(req *kmsg.DescribeTransactionsRequest,
 	}
 
 	list, failed := c.listTransactions(transaction.Query{IDs: req.TransactionalIDs})
-	seen := make(map[string]bool)
 	for _, id := range req.TransactionalIDs {
-		if seen[id] {
-			continue
-		}
-
-		seen[id] = true
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID = id
 		out.ErrorCode = cmp.Or(c.authorize(kernel.OpDescribe, topology.KindTransaction, id), failed)

@@ -15,12 +15,7 @@ import (
 // use AMQP or MQTT; the HTTP API lists those.
 
 func (c *conn) handleShareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kmsg.ShareGroupDescribeResponse) {
-	described := map[string]bool{} // repeating a large group would multiply the response
 	for _, name := range req.GroupIDs {
-		if described[name] {
-			continue
-		}
-		described[name] = true
 		out := kmsg.NewShareGroupDescribeResponseGroup()
 		out.GroupID = name
 		out.ErrorCode = c.describeShareGroup(&out)

@@ -18,19 +18,17 @@ func (c *conn) handleDescribeShareGroupOffsets(
 	req *kmsg.DescribeShareGroupOffsetsRequest,
 	resp *kmsg.DescribeShareGroupOffsetsResponse,
 ) {
-	describedAll := map[string]bool{} // repeating a large group would multiply the response
-	for _, q := range req.Groups {
-		if q.Topics == nil && describedAll[q.GroupID] {
-			continue
-		}
+	type group = kmsg.DescribeShareGroupOffsetsRequestGroup
+	type topic = kmsg.DescribeShareGroupOffsetsRequestGroupTopic
+	groups, wantsAll := mergeOffsetGroups(req.Groups, func(g *group) (string, *[]topic) { return g.GroupID, &g.Topics })
 
+	for _, q := range groups {
 		out := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 		out.GroupID = q.GroupID
 		out.ErrorCode = c.checkShareCoordinator(kernel.OpDescribe, q.GroupID)
 
 		if out.ErrorCode == 0 {
-			if q.Topics == nil {
-				describedAll[q.GroupID] = true
+			if wantsAll[q.GroupID] {
 				for _, g := range c.shareTopics(q.GroupID) {
 					k, _ := visible(g.Topic)
 					q.Topics = append(q.Topics, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{
@@ -39,6 +37,10 @@ func (c *conn) handleDescribeShareGroupOffsets(
 					})
 				}
 			}
+
+			q.Topics = mergeTopics(q.Topics,
+				func(t *topic) string { return t.Topic },
+				func(t *topic) *[]int32 { return &t.Partitions })
 			for _, t := range q.Topics {
 				out.Topics = append(out.Topics, c.describeShareOffsets(q.GroupID, t.Topic, t.Partitions))
 			}

@@ -59,6 +59,7 @@ type conn struct {
 	finish        context.CancelFunc
 	frames        frameReader
 	memory        requestMemory
+	responses     responseMemory
 	pending       chan *reply
 	slots         *semaphore.Weighted // see slotsFor; released by the writer
 	waiting       atomic.Int32        // requests awaiting a response; decremented by the writer
@@ -119,14 +120,16 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	c.produce.init(c)
 	c.tap.Init(s.node.monitor.Tracer())
 	c.memory.conn = c
+	c.responses.init(c)
 	c.frames = frameReader{src: nc, bodies: &c.memory, allocate: c.memory.allocate}
 	stop := context.AfterFunc(drain, func() { _ = nc.SetReadDeadline(time.Unix(1, 0)) }) // wakes the reader
 	defer stop()
 	abort := context.AfterFunc(ctx, func() { _ = nc.Close() }) // wakes reader and writer
 	defer abort()
 
-	w := &writer{conn: nc, traced: c, pending: c.pending}
+	w := &writer{traced: c, pending: c.pending}
 	w.responded = func(r *reply) {
+		c.responses.release(r)
 		c.waiting.Add(-1)
 		c.slots.Release(r.slots)
 	}
@@ -149,6 +152,7 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 		end(err) // the client will not read pending responses
 	}
 	<-written
+	c.responses.close()
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
@@ -190,6 +194,10 @@ func (c *conn) read() error {
 		c.awaitUnmute()
 		if c.drain.Err() != nil {
 			return errStopping
+		}
+
+		if err := c.responses.awaitClient(); err != nil {
+			return err
 		}
 
 		size, err := c.awaitFrame()
@@ -317,17 +325,53 @@ func (c *conn) handle(frame []byte) error {
 	if err != nil {
 		return err
 	}
+
+	for {
+		if err := c.attempt(h, frame, rest, r); err != nil || !r.postponed {
+			return err
+		}
+
+		r.postponed = false
+		if err := c.responses.awaitRoom(nil); err != nil {
+			r.noResponse(true)
+			return err
+		}
+	}
+}
+
+// attempt passes a request to its handler, here or on the coordinator's node, unless it postpones r. rest is the part of
+// frame that parseHeader has left.
+func (c *conn) attempt(h header, frame, rest []byte, r *reply) error {
+	cost, err := decodedSize(h, rest)
+	if err != nil {
+		return err
+	}
+
+	needsRoom := mayLeaveLargeReply(h, cost)
+	r.postponed = needsRoom && c.responses.isFull()
+	if r.postponed {
+		return nil
+	}
 	if forwarded(h.key) && h.key != keyOffsetCommit && c.forward(h.key, frame, r) { // see forwardCommits
 		return nil
 	}
 
-	// A decoded request can be far larger than its frame, so its memory is reserved first.
-	if cost := decodedSize(h.key, len(frame)); cost > 0 {
+	// A decoded request can be far larger than its frame, so its memory is reserved first. Produce may wait for a quota
+	// or a full queue, so it must not keep the node's memory for decoding from others. Its reply is charged instead.
+	if cost > 0 && h.key != keyProduce {
 		if err := c.srv.decoded.Acquire(c.ctx, cost); err != nil {
 			return fmt.Errorf("wait for request memory: %w", err)
 		}
 		defer c.srv.decoded.Release(cost)
 		defer c.commits.wait() // a queued commit still uses the memory
+
+		r.postponed = needsRoom && c.responses.isFull() // the requests that went first may have filled the buffer
+		if r.postponed {
+			return nil
+		}
+	}
+	if h.key == keyProduce {
+		c.responses.hold(r, int(cost))
 	}
 
 	req, err := decode(h, rest)
@@ -336,22 +380,22 @@ func (c *conn) handle(frame []byte) error {
 	}
 
 	c.validRequest = true
-	a.handle(c, req, r)
+	mergeRepeats(req)
+	if kept := keptSize(req, len(frame)); kept > 0 {
+		c.responses.hold(r, kept)
+	}
+	apis[h.key].handle(c, req, r)
 	return nil
 }
 
-// decode decodes a request body; rest starts with the header's tagged fields, if any.
+// decode decodes a request body; rest starts with the header's tagged fields, if any. The request must have
+// passed decodedSize.
 func decode(h header, rest []byte) (kmsg.Request, error) {
 	req := kmsg.RequestForKey(h.key)
 	req.SetVersion(h.version)
 	var err error
 	if req.IsFlexible() {
 		if rest, err = skipTags(rest); err != nil {
-			return nil, err
-		}
-	}
-	if h.key == keyProduce {
-		if err := checkProduce(h.version, rest); err != nil {
 			return nil, err
 		}
 	}
@@ -457,6 +501,7 @@ func (c *conn) login(id kernel.Identity, mechanism string) error {
 	}
 
 	c.client = client
+	c.responses.chargeTo(client.Identity().Tenant)
 	c.mechanism = mechanism
 	c.throttle = client.writes.Throttle()
 	attempt := login.Begin(c.srv.node.monitor, &c.tap, c.net.RemoteAddr())

@@ -95,12 +95,36 @@ func table() map[int16]api {
 	}
 }
 
+// onlyReads reports whether requests of a type have a direct handler that can be run again without harm. Metadata may
+// create topics, but only once.
+func onlyReads(key int16) bool {
+	switch kmsg.Key(key) {
+	case kmsg.ListOffsets, kmsg.Metadata, kmsg.OffsetFetch, kmsg.FindCoordinator, kmsg.DescribeGroups, kmsg.ListGroups,
+		kmsg.OffsetForLeaderEpoch, kmsg.DescribeACLs, kmsg.DescribeConfigs, kmsg.DescribeLogDirs,
+		kmsg.ListPartitionReassignments, kmsg.DescribeClientQuotas, kmsg.DescribeUserSCRAMCredentials,
+		kmsg.DescribeQuorum, kmsg.DescribeCluster, kmsg.DescribeProducers, kmsg.DescribeTransactions,
+		kmsg.ListTransactions, kmsg.ConsumerGroupDescribe, kmsg.ListConfigResources, kmsg.DescribeTopicPartitions,
+		kmsg.ShareGroupDescribe, kmsg.DescribeShareGroupOffsets:
+		return true
+	}
+	return false
+}
+
+// usualResponse is the size in bytes that most responses of direct handlers stay below.
+const usualResponse = 128
+
 // direct adapts a handler that fills in the response before it returns.
 func direct[Q kmsg.Request, P kmsg.Response](fn func(*conn, Q, P)) func(*conn, kmsg.Request, *reply) {
 	return func(c *conn, req kmsg.Request, r *reply) {
 		resp := req.ResponseKind().(P)
 		fn(c, req.(Q), resp)
-		r.send(resp)
+		if c.net == nil { // handleForwarded encodes it
+			r.send(resp)
+			return
+		}
+
+		// A response takes several times less memory once it is encoded.
+		c.answer(r, appendResponse(make([]byte, 0, usualResponse), r.correlation, resp))
 	}
 }
 

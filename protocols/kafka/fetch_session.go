@@ -117,6 +117,20 @@ func (fs *fetchSessions) open(owner kernel.Identity, req *kmsg.FetchRequest, now
 	return s, 0
 }
 
+// size returns the number of partitions in a session, or 0 if there is no such session.
+func (fs *fetchSessions) size(id int32) int {
+	if id == 0 {
+		return 0
+	}
+
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if s := fs.byID[id]; s != nil {
+		return s.counted
+	}
+	return 0
+}
+
 // find returns a session if it belongs to owner, and nil otherwise.
 func (fs *fetchSessions) find(owner kernel.Identity, id int32) *fetchSession {
 	fs.mu.Lock()

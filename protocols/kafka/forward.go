@@ -22,7 +22,7 @@ func forwarded(key int16) bool {
 	return false
 }
 
-// forward completes r with the response of the coordinator on another node, and reports whether
+// forward answers r with the response of the coordinator on another node, and reports whether
 // it did. Otherwise the local handler answers, with NOT_COORDINATOR if this node does not
 // coordinate. As in Kafka, the connection's later requests wait.
 func (c *conn) forward(key int16, frame []byte, r *reply) bool {
@@ -39,7 +39,7 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 
 	response, err := c.srv.node.groups.Forward(ctx, c.client.Identity(), c.host, frame)
 	if err == nil {
-		r.sendRaw(response)
+		c.answer(r, frameOf(response))
 	}
 	return err == nil
 }
@@ -122,7 +122,10 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 		return nil, kernel.NewError(kernel.CodePrecondition, "%s version %d cannot be forwarded", apiName(h.key), h.version)
 	}
 
-	cost := decodedSize(h.key, len(frame))
+	cost, err := decodedSize(h, rest)
+	if err != nil {
+		return nil, err
+	}
 	if err := s.decoded.Acquire(ctx, cost); err != nil {
 		return nil, err
 	}
@@ -132,6 +135,7 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 	req, err := decode(h, rest)
 	if err == nil {
 		c := &conn{srv: s, log: s.cfg.Log, ctx: ctx, drain: ctx, client: client, clientID: h.clientID, host: host}
+		mergeRepeats(req)
 		a.handle(c, req, r)
 		c.commits.wait()
 	}
@@ -146,7 +150,7 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 		if err := client.access.UnansweredSince(unanswered); err != nil {
 			return nil, err
 		}
-		return r.resp.AppendTo(appendHeader(nil, h.correlation, r.resp.IsFlexible()))[4:], nil // without the size
+		return appendResponse(nil, h.correlation, r.resp)[4:], nil // without the size
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

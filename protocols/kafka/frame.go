@@ -16,7 +16,7 @@ const (
 	maxFrame = 100 << 20
 	// maxGroupFrame is the limit for requests that carry assignments, member metadata
 	// or offsets, and maxPlainFrame for all others except Produce. They are lower
-	// because decoding can expand an array 20 or 50 times.
+	// because decoding can expand an array many times; see decodedSize.
 	maxGroupFrame = 8 << 20
 	maxPlainFrame = 1 << 20
 	// maxPreAuthFrame is the limit before authentication, unless anonymous access is
@@ -98,29 +98,10 @@ func frameLimit(key int16) int {
 		return maxFrame
 	case keyJoinGroup, keySyncGroup, keyOffsetCommit, keyTxnOffsetCommit:
 		return maxGroupFrame
+	case keyApiVersions, keySASLHandshake, keySASLAuthenticate, keyBareSASL:
+		return smallFrame // they need no login, so they must not reserve memory that others wait for
 	default:
 		return maxPlainFrame
-	}
-}
-
-const (
-	// smallFrame is the largest request that is decoded without reserving memory.
-	smallFrame = 64 << 10
-	// decodedMemory limits the decoded size of larger requests across all connections.
-	// It fits one group request of the maximum size.
-	decodedMemory = 20 * maxGroupFrame
-)
-
-// decodedSize returns an upper bound on the decoded size of a request, or 0 if it
-// needs no reservation. checkProduce bounds the arrays of Produce.
-func decodedSize(key int16, size int) int64 {
-	switch limit := frameLimit(key); {
-	case size <= smallFrame || limit == maxFrame:
-		return 0
-	case limit == maxGroupFrame:
-		return 20 * int64(size)
-	default:
-		return 50 * int64(size)
 	}
 }
 

@@ -342,20 +342,13 @@ func TestLowDisk(t *testing.T) {
 	}
 }
 
-// Large requests reserve their decoded size before they are decoded.
-func TestDecodedSizes(t *testing.T) {
-	for _, c := range []struct {
-		key  int16
-		size int
-		want int64
-	}{
-		{3, smallFrame, 0}, {3, smallFrame + 1, 50 * (smallFrame + 1)}, {19, maxPlainFrame, 50 << 20},
-		{keyJoinGroup, maxGroupFrame, decodedMemory}, {keyProduce, maxFrame, 0},
-	} {
-		if got := decodedSize(c.key, c.size); got != c.want || got > decodedMemory {
-			t.Errorf("key %d, %d bytes: %d, want %d", c.key, c.size, got, c.want)
-		}
+// checkProduce returns the error of decodedSize for the body of a flexible or older Produce request.
+func checkProduce(version int16, body []byte) error {
+	if version >= 9 {
+		body = append([]byte{0}, body...) // the header's tagged fields
 	}
+	_, err := decodedSize(header{key: keyProduce, version: version, frameSize: len(body)}, body)
+	return err
 }
 
 func TestProduceArraysAreBounded(t *testing.T) {
@@ -413,20 +406,11 @@ func FuzzHeader(f *testing.F) {
 		}
 		cost.Check(t, len(frame), 256, func() { _, _ = decode(h, rest) })
 
-		req := kmsg.RequestForKey(h.key)
-		req.SetVersion(h.version)
-		if req.IsFlexible() {
-			if rest, err = skipTags(rest); err != nil {
-				return
+		h.frameSize = min(smallFrame+1, frameLimit(h.key)) // so that a group request is walked
+		if _, refusal := decodedSize(h, rest); refusal != nil {
+			if _, err := decode(h, rest); err == nil {
+				t.Fatalf("%x decodes and was refused: %v", rest, refusal)
 			}
 		}
-
-		if h.key == keyProduce && checkProduce(h.version, rest) != nil {
-			if req.ReadFrom(rest) == nil {
-				t.Fatalf("%x decodes and was refused", rest)
-			}
-			return
-		}
-		_ = req.ReadFrom(rest)
 	})
 }

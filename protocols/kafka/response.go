@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // reply is one position in a connection's response order. Its handler completes it
@@ -18,12 +17,17 @@ type reply struct {
 	correlation  int32
 	key, version int16         // of the request
 	slots        int64         // see slotsFor
+	held         int           // bytes; see responseMemory
 	ready        chan struct{} // closed when one of the fields below is set
 
 	resp kmsg.Response // nil if no response is sent
-	raw  []byte        // an encoded frame without its size
+	raw  []byte        // an encoded frame
 	late func(context.Context, *writer) error
 	end  bool // close the connection after this reply
+
+	// postponed is set, and the reply left incomplete, if the request must be handled again when its tenant has room
+	// for a large response. It belongs to the reader.
+	postponed bool
 
 	// If access is set and a question about a permission goes unanswered during the request, the connection closes
 	// instead, and the client repeats the request. The response would lack topics, groups or offsets without saying so.
@@ -41,10 +45,38 @@ func (r *reply) send(resp kmsg.Response) {
 	close(r.ready)
 }
 
-// sendRaw completes the reply with the body of a frame, to which the writer adds only the size.
-func (r *reply) sendRaw(b []byte) {
-	r.raw = b
+// sendRaw completes the reply with an encoded frame.
+func (r *reply) sendRaw(frame []byte) {
+	r.raw = frame
 	close(r.ready)
+}
+
+// frameOf returns a frame with the given body.
+func frameOf(body []byte) []byte {
+	frame := append(make([]byte, 4, 4+len(body)), body...)
+	patchSize(frame, 0, 0)
+	return frame
+}
+
+// appendResponse appends the frame of a response.
+func appendResponse(dst []byte, correlation int32, resp kmsg.Response) []byte {
+	start := len(dst)
+	// ApiVersions response headers never have a tag section (KIP-511).
+	dst = appendHeader(dst, correlation, resp.IsFlexible() && resp.Key() != keyApiVersions)
+	dst = resp.AppendTo(dst)
+	patchSize(dst, start, 0)
+	return dst
+}
+
+// answer completes r with an encoded frame and charges it, or postpones r. Only the reader may call it.
+func (c *conn) answer(r *reply, frame []byte) {
+	if len(frame) <= smallResponse || !onlyReads(r.key) {
+		c.responses.hold(r, len(frame))
+	} else if !c.responses.tryHold(r, cap(frame)) {
+		r.postponed = true
+		return
+	}
+	r.sendRaw(frame)
 }
 
 // noResponse completes the reply without a response. If end is set, the connection is
@@ -90,7 +122,6 @@ var errClosedByReply = errors.New("kafka: connection closed by the broker")
 
 // writer sends a connection's responses in request order. It is used by one goroutine.
 type writer struct {
-	conn    net.Conn
 	pending <-chan *reply
 	out     []byte
 	traced  *conn
@@ -168,15 +199,16 @@ func (w *writer) respond(ctx context.Context, r *reply) error {
 			return err
 		}
 		return r.late(ctx, w)
+	case len(r.raw) > flushAt:
+		return w.writeFrame(r.raw)
 	case r.raw != nil:
-		w.out = append(w.out, 0, 0, 0, 0)
 		w.out = append(w.out, r.raw...)
-		patchSize(w.out, start, 0)
 	case r.resp != nil:
-		// ApiVersions response headers never have a tag section (KIP-511).
-		w.out = appendHeader(w.out, r.correlation, r.resp.IsFlexible() && r.resp.Key() != keyApiVersions)
-		w.out = r.resp.AppendTo(w.out)
-		patchSize(w.out, start, 0)
+		w.out = appendResponse(w.out, r.correlation, r.resp)
+		if len(w.out)-start > smallResponse && (r.key == keyJoinGroup || r.key == keySyncGroup) {
+			w.out = slices.Clone(w.out[:start])
+			return w.writeGroupState(r)
+		}
 	}
 
 	if w.traced.tap.On() && len(w.out) > start {
@@ -192,6 +224,37 @@ func (w *writer) respond(ctx context.Context, r *reply) error {
 		return w.flush()
 	}
 	return nil
+}
+
+// writeFrame sends the frame of a reply without copying it. The reply has been charged for it.
+func (w *writer) writeFrame(frame []byte) error {
+	if err := w.flush(); err != nil {
+		return err
+	}
+	if w.traced.tap.On() {
+		w.traced.traceResponse(w.request, frame)
+	}
+	return w.send(net.Buffers{frame}, 0)
+}
+
+// writeGroupState sends a large response to JoinGroup or SyncGroup once its tenant has room for it. Until it is encoded,
+// such a response only refers to the memory of its group.
+func (w *writer) writeGroupState(r *reply) error {
+	if err := w.flush(); err != nil {
+		return err
+	}
+
+	// A connection whose later replies are in the buffer does not wait, because it might wait for itself.
+	memory := &w.traced.responses
+	if memory.isFull() {
+		if err := memory.awaitRoom(memory.holdsLarge); err != nil {
+			return err
+		}
+	}
+
+	frame := appendResponse(nil, r.correlation, r.resp)
+	memory.hold(r, cap(frame))
+	return w.writeFrame(frame)
 }
 
 // respondAfter sends a response after a delay, or as soon as drain is done. Later
@@ -213,7 +276,7 @@ func (w *writer) flush() error {
 		return nil
 	}
 
-	if err := w.send(net.Buffers{w.out}); err != nil {
+	if err := w.send(net.Buffers{w.out}, len(w.out)); err != nil {
 		return err
 	}
 
@@ -229,14 +292,20 @@ func (w *writer) write(bufs net.Buffers) error {
 	if w.traced.tap.On() {
 		w.traced.traceResponse(w.request, bufs...)
 	}
-	return w.send(bufs)
+
+	size := 0
+	for _, b := range bufs {
+		size += len(b)
+	}
+	return w.send(bufs, size)
 }
 
-func (w *writer) send(bufs net.Buffers) error {
+// send writes bufs, and charges their tenant for uncharged bytes meanwhile.
+func (w *writer) send(bufs net.Buffers, uncharged int) error {
 	w.traced.memory.writing.Store(true)
 	defer w.traced.memory.writing.Store(false)
 
-	if err := listener.WriteWhileMoving(w.conn, bufs, writeTimeout); err != nil {
+	if err := w.traced.responses.write(bufs, uncharged); err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}
 	return nil

@@ -76,6 +76,8 @@ type Config struct {
 	// RequestMemory limits a tenant's buffered requests above 1 MiB; 0 is 256
 	// MiB. One request may exceed it.
 	RequestMemory int64
+	// ResponseMemory limits a tenant's large responses that wait to be written; 0 is 64 MiB. See responseMemory.
+	ResponseMemory int64
 	// FetchMemory is the total size of buffered Fetch responses above which further
 	// responses are kept small; 0 is 256 MiB.
 	FetchMemory int64
@@ -99,6 +101,9 @@ func (cfg *Config) defaults() {
 		cfg.RequestMemory = 256 << 20
 	}
 
+	if cfg.ResponseMemory <= 0 {
+		cfg.ResponseMemory = 64 << 20
+	}
 	if cfg.FetchMemory <= 0 {
 		cfg.FetchMemory = 256 << 20
 	}
@@ -146,6 +151,7 @@ type Server struct {
 	regexes         regexCache
 	fetchSessions   fetchSessions
 	requests        *account.Input      // for requests above maxRetainedBuffer
+	responses       account.Pool        // for large responses that wait to be written
 	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
 	fetches         *semaphore.Weighted // bytes of buffered Fetch responses
 	decompressSlots chan struct{}       // one slot per batch being decompressed
@@ -196,6 +202,7 @@ func newServer(n node, cfg Config) (*Server, error) {
 
 	s.clientLog = cfg.Log.Sample(&zerolog.BurstSampler{Burst: maxClientLogsPerMinute, Period: time.Minute})
 	s.requests = account.NewInput(int(cfg.RequestMemory))
+	s.responses.Limit = int(cfg.ResponseMemory)
 	s.shareMembers.accounts = cfg.Groups.Accounts
 	s.decoded = semaphore.NewWeighted(decodedMemory)
 	s.fetches = semaphore.NewWeighted(cfg.FetchMemory)

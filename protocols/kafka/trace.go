@@ -36,8 +36,12 @@ func (c *conn) traceRequest(frame []byte) {
 
 		describeHeader(d, h)
 		a, known := apis[h.key]
-		if !known || h.version < a.min || h.version > a.max ||
-			decodedSize(h.key, len(frame)) > 0 || (c.client == nil && len(frame) > smallFrame) {
+		if !known || h.version < a.min || h.version > a.max {
+			return
+		}
+
+		isAffordable := len(frame) <= smallFrame || (h.key == keyProduce && c.client != nil)
+		if _, err := decodedSize(h, rest); err != nil || !isAffordable {
 			return
 		}
 

@@ -127,6 +127,7 @@ func (p *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 		TLSHost:               p.tlsHost,
 		Revision:              func() uint64 { return p.broker.View.State().Revision() },
 		RequestMemory:         int64(p.bufferLimit(256 << 20)),
+		ResponseMemory:        int64(p.bufferLimit(64 << 20)),
 		FetchMemory:           int64(p.bufferLimit(256 << 20)),
 	})
 }
