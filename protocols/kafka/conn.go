@@ -359,10 +359,11 @@ func (c *conn) attempt(h header, frame, rest []byte, r *reply) error {
 	// A decoded request can be far larger than its frame, so its memory is reserved first. Produce may wait for a quota
 	// or a full queue, so it must not keep the node's memory for decoding from others. Its reply is charged instead.
 	if cost > 0 && h.key != keyProduce {
-		if err := c.srv.decoded.Acquire(c.ctx, cost); err != nil {
+		release, err := c.srv.decoded.reserve(c.ctx, c.client.Identity().Tenant, cost)
+		if err != nil {
 			return fmt.Errorf("wait for request memory: %w", err)
 		}
-		defer c.srv.decoded.Release(cost)
+		defer release()
 		defer c.commits.wait() // a queued commit still uses the memory
 
 		r.postponed = needsRoom && c.responses.isFull() // the requests that went first may have filled the buffer

@@ -13,7 +13,7 @@ import (
 const (
 	// smallFrame is the largest request that is decoded without reserving memory.
 	smallFrame = 64 << 10
-	// decodedMemory limits the decoded size of larger requests across all connections.
+	// decodedMemory limits the decoded size of the larger requests of one tenant; see decodingMemory.
 	decodedMemory = 160 << 20
 
 	// These estimate the bytes that a handler holds, with its response: for each byte of a request that is not walked,

@@ -126,7 +126,8 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 	if err != nil {
 		return nil, err
 	}
-	if err := s.decoded.Acquire(ctx, cost); err != nil {
+	release, err := s.decoded.reserve(ctx, client.Identity().Tenant, cost)
+	if err != nil {
 		return nil, err
 	}
 
@@ -140,7 +141,7 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 		c.commits.wait()
 	}
 
-	s.decoded.Release(cost)
+	release()
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -197,4 +199,27 @@ func TestUnreadResponsesDelayOnlyLargeOnes(t *testing.T) {
 		t.Errorf("the large response: got %d coordinators, want %d", got, want)
 	}
 	wait.Equal(t, "the bytes of large responses", 0, buffer.Used)
+}
+
+func TestOneTenantCannotHoldAllMemoryForDecoding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newDecodingMemory()
+		for range 2 {
+			go func() {
+				release, _ := m.reserve(t.Context(), "noisy", decodedMemory)
+				time.Sleep(time.Minute)
+				release()
+			}()
+		}
+		synctest.Wait()
+
+		begin := time.Now()
+		release, _ := m.reserve(t.Context(), "quiet", decodingReserve)
+		release()
+
+		if waited := time.Since(begin); waited > 0 {
+			t.Errorf("the other tenant: got a wait of %v, want none", waited)
+		}
+		time.Sleep(3 * time.Minute)
+	})
 }

@@ -150,9 +150,9 @@ type Server struct {
 	shareMembers    shareMembers
 	regexes         regexCache
 	fetchSessions   fetchSessions
-	requests        *account.Input      // for requests above maxRetainedBuffer
-	responses       account.Pool        // for large responses that wait to be written
-	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
+	requests        *account.Input // for requests above maxRetainedBuffer
+	responses       account.Pool   // for large responses that wait to be written
+	decoded         *decodingMemory
 	fetches         *semaphore.Weighted // bytes of buffered Fetch responses
 	decompressSlots chan struct{}       // one slot per batch being decompressed
 	buffers         bufferPool
@@ -204,7 +204,7 @@ func newServer(n node, cfg Config) (*Server, error) {
 	s.requests = account.NewInput(int(cfg.RequestMemory))
 	s.responses.Limit = int(cfg.ResponseMemory)
 	s.shareMembers.accounts = cfg.Groups.Accounts
-	s.decoded = semaphore.NewWeighted(decodedMemory)
+	s.decoded = newDecodingMemory()
 	s.fetches = semaphore.NewWeighted(cfg.FetchMemory)
 	s.ctx, s.abort = context.WithCancel(context.Background())
 	s.drain, s.finish = context.WithCancel(context.Background())

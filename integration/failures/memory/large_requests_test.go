@@ -23,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	mqttwire "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -38,19 +39,40 @@ const (
 // flood is a node whose tenant "noisy" sends requests at their size limits and reads no response.
 type flood struct {
 	victim
-	quiet *amqp.Channel
+	broker *harness.Broker
+	quiet  *amqp.Channel
 }
 
 func startFlood(t *testing.T) *flood {
 	b := harness.StartAlone(t, "--memory-limit", fmt.Sprint(hostileLimit))
-	f := &flood{victim: victim{t: t, at: b.Addresses, quota: -1}}
+	f := &flood{victim: victim{t: t, at: b.Addresses, quota: -1}, broker: b}
 	f.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"policymaker"}`)
 	f.recreate()
 
-	_, f.quiet = b.DialAMQP(t)
-	harness.Must(t, f.quiet.Confirm(false))
-	harness.Declare(t, f.quiet, "quiet")
+	f.connectQuietTenant()
 	return f
+}
+
+func (f *flood) connectQuietTenant() {
+	_, f.quiet = f.at.DialAMQP(f.t)
+	harness.Must(f.t, f.quiet.Confirm(false))
+	harness.Declare(f.t, f.quiet, "quiet")
+}
+
+// dropBacklog restarts the node if it is still handling the requests of closed connections. A request for 200,000 groups
+// takes long, and the next requests would only wait behind it instead of being tested.
+func (f *flood) dropBacklog(t *testing.T) {
+	for range floodSamples / 4 {
+		if harness.Get[[]struct{ Kinds map[string]int64 }](t, f.at.API(), "memory/noisy")[0].Kinds["connections"] == 0 {
+			return
+		}
+		liveHeap(t, f.at)
+	}
+
+	t.Log("the node is still handling requests, and is restarted")
+	f.broker.Kill()
+	f.broker.Run()
+	f.connectQuietTenant()
 }
 
 // liveHeap returns the bytes that a collection leaves, and all bytes that the node has allocated.
@@ -141,6 +163,7 @@ func floodKafka(t *testing.T) {
 				t.Run(fmt.Sprint(key.Name(), path, names), func(t *testing.T) {
 					if request := largestRequest(key, supported.MaxVersion, path, names == "distinct"); request != nil {
 						f.send(t, f.at.Kafka, floodConnections, kafkaLogin, request)
+						f.dropBacklog(t)
 					}
 				})
 			}
@@ -153,7 +176,7 @@ func floodKafka(t *testing.T) {
 func (f *flood) addLargeGroup(t *testing.T) {
 	c, err := net.Dial("tcp", f.at.Kafka)
 	harness.Must(t, err)
-	t.Cleanup(func() { _ = c.Close() })
+	defer c.Close()
 
 	call := func(frames []byte, responses int) (body []byte) {
 		_, err := c.Write(frames)
@@ -330,7 +353,7 @@ func floodHTTP(t *testing.T) {
 
 		for _, names := range []string{"repeated", "distinct"} {
 			for list, target := range longLists(op, names == "distinct") {
-				t.Run(strings.Join([]string{op.Method(), op.Route, list, names}, " "), func(t *testing.T) {
+				t.Run(strings.Join([]string{op.Route, list, names}, " "), func(t *testing.T) {
 					request := fmt.Appendf(nil, "%s %s%s HTTP/1.1\r\nHost: %s\r\nAuthorization: Basic %s\r\n"+
 						"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s",
 						op.Method(), path, target.query, f.at.HTTP, base64.StdEncoding.EncodeToString([]byte("noisy:pw")),
@@ -367,13 +390,19 @@ func longLists(op *api.Declaration, distinct bool) map[string]httpInput {
 		}
 	}
 
+	// The node refuses a body with too many values before it decodes them, so smaller bodies are tried too.
+	addBodies := func(field, element string, limit int) {
+		for size := limit; size >= min(limit, 512<<10); size /= 4 {
+			inputs[fmt.Sprint(field, " ", size)] = httpInput{body: fmt.Sprintf(`{%q:[%s]}`, field, repeat(element, ",", size))}
+		}
+	}
+
 	body, hasBody := op.Request.FieldByName("Body")
-	limit := int(cmp.Or(op.MaxBody, 64<<10))
 	switch {
 	case !hasBody:
 	case body.Type == reflect.TypeFor[api.Definitions]():
-		// The queues have no tenant, so that each is a problem in the response.
-		inputs["queues"] = httpInput{body: `{"queues":[` + repeat(`{"name":"NAME","vhost":"none"}`, ",", 16<<20) + `]}`}
+		// The tenant of the queues does not exist, so that each is a problem in the response.
+		addBodies("queues", `{"name":"NAME","vhost":"none"}`, rest.LargestBody)
 	case body.Type.Kind() == reflect.Struct:
 		for _, field := range reflect.VisibleFields(body.Type) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
@@ -385,7 +414,7 @@ func longLists(op *api.Declaration, distinct bool) map[string]httpInput {
 			if field.Type.Elem().Kind() == reflect.Struct {
 				element = cmp.Or(httpElements[name], "{}")
 			}
-			inputs[name] = httpInput{body: fmt.Sprintf(`{%q:[%s]}`, name, repeat(element, ",", limit))}
+			addBodies(name, element, int(cmp.Or(op.MaxBody, 64<<10)))
 		}
 	}
 	return inputs
