@@ -52,8 +52,13 @@ func FuzzAMQPHandlers(f *testing.F) {
 	}
 
 	for name, value := range map[string]any{
-		"x-message-ttl": int32(1), "x-max-length": int32(1), "x-max-priority": int32(5), "x-queue-type": "stream",
-		"x-dead-letter-exchange": "amq.topic", "x-stream-offset": "first", "x-single-active-consumer": true,
+		"x-message-ttl":            int32(1),
+		"x-max-length":             int32(1),
+		"x-max-priority":           int32(5),
+		"x-queue-type":             "stream",
+		"x-dead-letter-exchange":   "amq.topic",
+		"x-stream-offset":          "first",
+		"x-single-active-consumer": true,
 	} {
 		arguments := wire.Table{{Name: name, Value: value}}
 		f.Add(amqpInput(amqpMethods(

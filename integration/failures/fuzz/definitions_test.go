@@ -1,11 +1,11 @@
 package fuzz
 
 import (
-	"bytes"
 	"io"
 	"net/http"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
@@ -28,9 +28,7 @@ func FuzzDefinitions(f *testing.F) {
 	} {
 		f.Add([]byte(seed))
 	}
-	b := startBroker(f)
-	client := &http.Client{Transport: &http.Transport{}}
-	f.Cleanup(client.CloseIdleConnections)
+	api := harness.Addresses{HTTP: startBroker(f).HTTP}.API()
 
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if converted, err := definitions.ToJSON(text); err == nil {
@@ -38,7 +36,7 @@ func FuzzDefinitions(f *testing.F) {
 		}
 
 		for _, path := range []string{"definitions?dry_run=true", "definitions-diff?prune=users,roles,rights,policies,bindings"} {
-			resp, err := client.Post("http://guest:guest@"+b.HTTP+"/api/"+path, "application/json", bytes.NewReader(text))
+			resp, err := api.Open("POST", path, string(text))
 			if err != nil { // net/http closes the connection after a panic
 				t.Fatalf("%s: got the error %v, want a response", path, err)
 			}
