@@ -42,6 +42,8 @@ type conn struct {
 	login, ready context.Context
 	cancelLogin  context.CancelFunc
 	openBy       time.Time // deadline of the handshake
+	readyBy      time.Time // see readyWait; zero until the protocol header has been read
+	earlyHeader  []byte    // input that an EarlyListener has read
 
 	client   *client // nil until connection.open
 	counters *kernel.TrafficCounters
@@ -216,6 +218,12 @@ func (c *conn) force(e *exception) {
 
 // Read implements io.Reader for the frame reader.
 func (c *conn) Read(b []byte) (int, error) {
+	if len(c.earlyHeader) > 0 {
+		n := copy(b, c.earlyHeader)
+		c.earlyHeader = c.earlyHeader[n:]
+		return n, nil
+	}
+
 	c.in.ChargeBuffer(c.account, c.frames.BufferSize())
 	return c.in.Read(b)
 }

@@ -53,6 +53,9 @@ func (c *conn) handshake() error {
 	if err := c.protocolHeader(); err != nil {
 		return err
 	}
+	if c.readyBy.IsZero() {
+		c.readyBy = time.Now().Add(readyWait)
+	}
 
 	// The Java client takes any failure between connection.start and connection.tune for a wrong password. So the wait
 	// for the node comes first, and does not use up the client's time.
@@ -297,14 +300,14 @@ const (
 )
 
 // mechanisms returns the space-separated SASL mechanisms offered to the client. It first waits for the
-// node to become ready, for at most the handshake timeout, and returns the reason if it does not.
+// node to become ready, for at most readyWait, and returns the reason if it does not.
 func (c *conn) mechanisms() (string, error) {
 	list := []string{mechanismPlain, mechanismAMQPlain}
 	if _, ok := listener.PeerUser(c.nc); ok {
 		list = append(list, mechanismExternal)
 	}
 
-	ctx, cancel := context.WithDeadline(c.login, c.openBy)
+	ctx, cancel := context.WithDeadline(c.login, c.readyBy)
 	defer cancel()
 	if _, err := c.srv.backend.Anonymous(ctx, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)

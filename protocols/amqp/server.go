@@ -161,7 +161,16 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 // handle runs one connection.
 func (s *Server) handle(nc net.Conn) {
+	early, isEarly := nc.(*earlyConn)
+	if isEarly {
+		nc = early.Conn
+	}
 	c := newConn(s, nc)
+	if isEarly {
+		c.earlyHeader = early.header
+		c.readyBy = early.readyBy
+	}
+
 	s.mu.Lock()
 	stopping := s.stopping
 	s.conns[c] = struct{}{}

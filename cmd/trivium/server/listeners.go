@@ -38,7 +38,8 @@ const httpLoginShare = 4
 // boundListener is a listener together with its configuration.
 type boundListener struct {
 	config.Socket
-	l *listener.Listener
+	l     *listener.Listener
+	early *amqp.EarlyListener // wraps l for AMQP; otherwise nil
 }
 
 // binder creates listeners, and holds the connection limits and the certificates that the listeners share.

@@ -261,7 +261,13 @@ func (p *process) bind(memory int64) (err error) {
 		if err != nil {
 			return err
 		}
-		p.bound = append(p.bound, boundListener{Socket: s, l: l})
+
+		bound := boundListener{Socket: s, l: l}
+		if s.Protocol == "amqp" {
+			bound.early = amqp.NewEarlyListener(l, p.config.Connections.HandshakeTimeout)
+			p.wg.Go(bound.early.Run)
+		}
+		p.bound = append(p.bound, bound)
 	}
 	return nil
 }

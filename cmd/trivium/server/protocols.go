@@ -195,5 +195,8 @@ func (p *process) accept(f *boundListener) error {
 	if f.Name == config.KafkaExternal {
 		return p.kafka.ServeExternal(f.l)
 	}
+	if f.early != nil {
+		return p.servers[f.Protocol].Serve(f.early)
+	}
 	return p.servers[f.Protocol].Serve(f.l)
 }

@@ -43,6 +43,7 @@ type application struct {
 
 var applications = []application{
 	{name: "spring", command: "SpringListener.java", jobs: quorumQueue},
+	{name: "spring-direct", command: "SpringListener.java --spring.rabbitmq.listener.type=direct", jobs: quorumQueue},
 	{name: "java", command: "RabbitWorker.java", jobs: quorumQueue, reports: confirmed},
 	{name: "java-exclusive", command: "ExclusiveSubscriber.java", jobs: exclusiveQueue},
 	{name: "pika", command: "pika_worker.py", jobs: quorumQueue, reports: unconfirmed},

@@ -50,7 +50,8 @@ func (p *process) commandLine() []string {
 		return []string{os.Args[0], goWorker}
 	}
 	if class, ok := strings.CutSuffix(words[0], ".java"); ok {
-		return harness.Java(p.site.t, "applications", slices.Concat(harness.SmallJVM, []string{"-Xms16m"}), "example."+class)
+		jvm := slices.Concat(harness.SmallJVM, []string{"-Xms16m"})
+		return append(harness.Java(p.site.t, "applications", jvm, "example."+class), words[1:]...)
 	}
 
 	interpreters := map[string]string{".py": harness.Python, ".js": "node", ".sh": "sh"}

@@ -10,7 +10,7 @@ import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.context.annotation.Bean;
 
-/** A listener that only consumes. */
+/** A listener that only consumes. The argument --spring.rabbitmq.listener.type selects its container. */
 @SpringBootApplication
 public class SpringListener {
     public static void main(String[] args) {
