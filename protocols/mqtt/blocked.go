@@ -10,15 +10,20 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // MQTT cannot tell a client to publish later. Closing its connection would publish its will and repeat its jobs at every
-// reconnect. So during a disk or memory alarm a publish with QoS 1 or 2 is blocked: the reader keeps it, and handles
-// nothing behind it but pings. The wait has two states:
+// reconnect. So during a disk or memory alarm a publish with QoS 1 or 2 is blocked: the reader keeps it.
 //
-//   - While the read buffer has room, the reader reads. It answers pings, and the keep alive applies.
+// The client may also be the subscriber whose backlog has raised the alarm, so its acknowledgements must still count. The
+// reader therefore handles the packets up to the client's next publish, which stays in the buffer to keep the order. From
+// behind that publish it takes only pings and PUBREC. A PUBACK or PUBCOMP there waits, because it would get a worker
+// another job whose result cannot be stored. The wait has two states:
+//
+//   - While the read buffer has room, the reader reads. It handles those packets, and the keep alive applies.
 //   - Once the buffer is full, pings cannot be seen. The reader sends PINGRESP unasked, and only a failed write reveals
 //     a dead client.
 //
@@ -114,6 +119,12 @@ func (c *conn) awaitAlarmEnd(size int) bool {
 	}
 	defer budget.release(c.identity.Tenant, memory)
 
+	if c.reader.Oversized() { // the next read releases the buffer
+		c.in.clone()
+		c.msg = wire.Message{QoS: c.msg.QoS, Retain: c.msg.Retain, ID: c.msg.ID}
+	}
+
+	hadNoLocals := c.noLocals > 0
 	err := c.block()
 	switch {
 	case c.stopped.Load():
@@ -128,6 +139,9 @@ func (c *conn) awaitAlarmEnd(size int) bool {
 		return false
 	}
 
+	if c.noLocals > 0 && !hadNoLocals { // a SUBSCRIBE has overtaken the publish
+		c.in.add(kernel.HeaderOrigin, bytesOf(c.clientID))
+	}
 	c.in.now = kernel.Millis()
 	return true
 }
@@ -156,14 +170,14 @@ func (c *conn) block() error {
 	return nil
 }
 
-// readWhileBlocked reads and answers pings until ctx ends or no more can be read.
+// readWhileBlocked reads and handles packets until ctx ends or no more can be read.
 func (c *conn) readWhileBlocked(ctx context.Context) error {
-	if c.reader.Oversized() { // reading would release the memory of the blocked packet
-		return nil
-	}
-
 	for {
-		c.answerBufferedPings()
+		if err := c.handleBehindBlocked(); err != nil {
+			c.reader.Pull(func(byte, []byte) bool { return true }) // nothing counts after a DISCONNECT or a protocol error
+			return err
+		}
+
 		c.lastInput = time.Now()
 		if err := c.net.SetReadDeadline(c.keepAliveDeadline(0)); err != nil {
 			return err
@@ -185,6 +199,51 @@ func (c *conn) readWhileBlocked(ctx context.Context) error {
 			return newError(wire.KeepAliveTimeout, "keep alive timeout")
 		}
 	}
+}
+
+// handleBehindBlocked handles the buffered packets that need not wait for the blocked publish.
+func (c *conn) handleBehindBlocked() error {
+	defer c.flush()
+
+	for {
+		first, body, ok, err := c.reader.Peek()
+		if err != nil {
+			return err
+		}
+		if !ok || c.followsBlocked(first, body) {
+			break
+		}
+
+		_, _, _, _ = c.takePacket() // it returns the same packet
+		if err := c.handle(first, body); err != nil {
+			return err
+		}
+	}
+
+	c.answerBufferedPings()
+	c.reader.Pull(c.takePubrec)
+	return c.checkControl()
+}
+
+// followsBlocked reports whether a packet must be handled after the blocked publish: another publish, or a PUBREL that the
+// client has sent without waiting for the PUBREC of the blocked one.
+func (c *conn) followsBlocked(first byte, body []byte) bool {
+	if first>>4 == wire.Pubrel {
+		id, _, err := wire.ParseAck(wire.Pubrel, c.version, body)
+		return err == nil && id == c.msg.ID
+	}
+	return first>>4 == wire.Publish
+}
+
+// takePubrec handles a packet if it is a valid PUBREC, and reports whether it is.
+func (c *conn) takePubrec(first byte, body []byte) bool {
+	if first != wire.Pubrec<<4 || c.pubrec(body) != nil {
+		return false
+	}
+	if c.tap.On() {
+		c.trace(packettrace.In, c.version, first, body)
+	}
+	return true
 }
 
 func (c *conn) setUnblock(cancel context.CancelFunc) {
@@ -235,7 +294,7 @@ func isQoS2Job(e slot) bool {
 }
 
 // putBackShared requeues the deliveries of shared subscriptions without counting them as failed, because their
-// acknowledgements may lie behind the blocked publish. Those that a persistent session got with QoS 2 stay with it.
+// acknowledgements may lie behind a waiting publish. Those that a persistent session got with QoS 2 stay with it.
 //
 // For other QoS 2 deliveries this departs from 4.8.2-5. Most clients hand a message to the application at PUBREL, which
 // was not sent, so a worker that reconnects during an alarm would otherwise discard its whole queue.

@@ -167,23 +167,75 @@ func statusPacket(qos byte, status string) []byte {
 	return packet
 }
 
-func TestQoS2JobsOfABlockedConnectionReturnToTheirQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r, p, _ := blockedPeer(t, Limits{})
-		p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2})
-		synctest.Wait()
-		jobs, job := r.consumer("a", "$share/g/t"), rec("t", "job", "mq.qos", "2")
-		jobs.deliver(t, 0, false, job, job)
-		p.wantPublish("job", 2, 1, false)
-		p.wantPublish("job", 2, 2, false)
+// blockedWorker is a blockedPeer that has got two jobs, with the packet IDs 1 and 2.
+func blockedWorker(t *testing.T, qos byte) (r *rig, p *peer, endAlarm func()) {
+	r, p, endAlarm = blockedPeer(t, Limits{})
+	p.subscribe(wire.Filter{Name: "$share/g/t", QoS: qos})
+	synctest.Wait()
+	job := rec("t", "job", "mq.qos", "2")
+	r.consumer("a", "$share/g/t").deliver(t, 0, false, job, job)
+	p.wantPublish("job", qos, 1, false)
+	p.wantPublish("job", qos, 2, false)
+	return r, p, endAlarm
+}
 
-		p.send(publishPacket(wire.V5, 1, 1, "results", "r"))
+func TestPubrecCountsBehindAnyBlockedPublish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, p, _ := blockedWorker(t, 2)
+		jobs := r.consumer("a", "$share/g/t")
+
+		p.send(publishPacket(wire.V5, 1, 1, "results", "first"))
+		p.send(publishPacket(wire.V5, 1, 2, "results", "second"))
 		p.ack(wire.Pubrec, 1, wire.Success)
+		p.wantAck(wire.Pubrel, 1, wire.Success)
 		_ = p.c.Close()
 		r.wg.Wait()
 
-		if got := jobs.settled; len(got) != 2 || !got[0].putBack || !got[1].putBack {
-			t.Errorf("settlements: got %+v, want both jobs put back", got)
+		if got := jobs.settled; len(got) != 2 || got[0].putBack || !got[1].putBack {
+			t.Errorf("settlements: got %+v, want the first job accepted and the second put back", got)
+		}
+	})
+}
+
+func TestPubackCountsUpToTheNextPublish(t *testing.T) {
+	for _, size := range []int{1, 10 << 10, 1 << 20} {
+		synctest.Test(t, func(t *testing.T) {
+			r, p, endAlarm := blockedWorker(t, 1)
+			jobs, first := r.consumer("a", "$share/g/t"), strings.Repeat("x", size)
+
+			p.send(publishPacket(wire.V5, 1, 1, "results", first))
+			p.ack(wire.Puback, 1, wire.Success)
+			p.send(publishPacket(wire.V5, 1, 2, "results", "second"))
+			p.ack(wire.Puback, 2, wire.Success)
+			p.quiet()
+			synctest.Wait()
+
+			if got := jobs.settled; len(got) != 1 || got[0].last != got[0].first {
+				t.Errorf("settlements behind %d bytes: got %+v, want only the first job", size, got)
+			}
+			endAlarm()
+			p.wantAck(wire.Puback, 1, wire.Success)
+			p.wantAck(wire.Puback, 2, wire.Success)
+			if got := r.node.messages(); len(got) != 3 || string(got[1].rec.Value) != first || string(got[2].rec.Value) != "second" {
+				t.Errorf("publishes behind %d bytes: got %d attempts, want 3 with both messages intact and in order", size, len(got))
+			}
+		})
+	}
+}
+
+func TestPubrelDoesNotOvertakeItsBlockedPublish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, p, endAlarm := blockedPeer(t, Limits{})
+
+		p.send(publishPacket(wire.V5, 2, 1, "t", "m"))
+		p.ack(wire.Pubrel, 1, wire.Success)
+		p.quiet()
+		endAlarm()
+
+		first, _ := p.next()
+		second, _ := p.next()
+		if min(first, second) != wire.Pubrec<<4 || max(first, second) != wire.Pubcomp<<4 {
+			t.Errorf("answers after the alarm: got %#x and %#x, want PUBREC and PUBCOMP", first, second)
 		}
 	})
 }

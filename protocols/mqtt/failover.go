@@ -34,7 +34,7 @@ func (c *conn) onAlarm() {
 }
 
 // send publishes the record in c.in, whose packet has size bytes. It waits while there is no leader, and with QoS 1 or
-// 2 also during an alarm. Meanwhile it handles only pings from the client.
+// 2 also during an alarm. Without a leader it handles only pings from the client; for an alarm, see blocked.go.
 func (c *conn) send(topic string, m *wire.Message, size int, token uint64) (matched int, err error) {
 	if c.endedBlocked { // this publish must not overtake the one that was blocked
 		return 0, errBehindBlocked
@@ -150,7 +150,8 @@ func (c *conn) answerPings() bool {
 
 // answerBufferedPings answers the pings in the read buffer, and removes them from it.
 func (c *conn) answerBufferedPings() {
-	for range c.reader.Pull(wire.Pingreq << 4) {
+	isPing := func(first byte, body []byte) bool { return first == wire.Pingreq<<4 && len(body) == 0 }
+	for range c.reader.Pull(isPing) {
 		if c.tap.On() {
 			c.trace(packettrace.In, c.version, wire.Pingreq<<4, nil)
 		}

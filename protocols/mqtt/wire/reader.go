@@ -139,10 +139,17 @@ func (r *Reader) Buffered() int { return r.w - r.r }
 // Size returns the size of the buffer in bytes.
 func (r *Reader) Size() int { return len(r.buf) }
 
-// Pull removes all complete, empty-bodied packets with the given first byte from the
-// buffer and returns their number. Other packets keep their order. Pull invalidates the
-// slices returned by Take.
-func (r *Reader) Pull(first byte) (n int) {
+// Peek is Take, but leaves the packet in the buffer.
+func (r *Reader) Peek() (first byte, body []byte, ok bool, err error) {
+	start := r.r
+	first, body, ok, err = r.Take()
+	r.r = start
+	return first, body, ok, err
+}
+
+// Pull removes the complete packets that take accepts from the buffer, and returns their number. Other packets keep their
+// order. take must neither keep body nor use the Reader. Pull invalidates the slices returned by Take.
+func (r *Reader) Pull(take func(first byte, body []byte) bool) (n int) {
 	to, at := r.r, r.r
 	for at < r.w {
 		b := r.buf[at:r.w]
@@ -153,7 +160,7 @@ func (r *Reader) Pull(first byte) (n int) {
 		}
 
 		at += total
-		if b[0] == first && size == 0 {
+		if take(b[0], b[1+k:total]) {
 			n++
 			continue
 		}

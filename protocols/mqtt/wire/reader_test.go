@@ -21,10 +21,11 @@ func TestPull(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if n := r.Pull(Pingreq << 4); n != 4 || r.Buffered() != len(one)+len(two)+4 {
+	isPing := func(first byte, body []byte) bool { return first == Pingreq<<4 && len(body) == 0 }
+	if n := r.Pull(isPing); n != 4 || r.Buffered() != len(one)+len(two)+4 {
 		t.Errorf("Pull removed %d packets and left %d bytes", n, r.Buffered())
 	}
-	if n := r.Pull(Pingreq << 4); n != 0 {
+	if n := r.Pull(isPing); n != 0 {
 		t.Errorf("second Pull removed %d packets, want 0", n)
 	}
 
