@@ -1,12 +1,14 @@
 package session
 
 import (
+	"bytes"
 	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -14,7 +16,11 @@ import (
 // stored first, and do not race with the will on their way to the subscribers.
 const lateWillDelay = 2 * time.Second
 
-var errWillBlocked = kernel.NewError(kernel.CodePressure, "an alarm is on, or has just ended")
+var (
+	errWillBlocked  = kernel.NewError(kernel.CodePressure, "an alarm is on, or has just ended")
+	errWillReplaced = kernel.NewError(kernel.CodePrecondition,
+		"the will was postponed, and its client is connected again with a will on the same topic")
+)
 
 // markWillsLate records that the wills in the outbox are postponed. The caller commits the record.
 func (r *record) markWillsLate() {
@@ -41,17 +47,35 @@ func lateWill(w *sessionpb.Will) *retained.LateWill {
 	return &retained.LateWill{Connection: kernel.ConnectionID(w.Connection), SetAt: w.SetAt}
 }
 
-// checkLateWill returns retained.ErrWillSuperseded if a will is obsolete, and CodePressure if it is too early to tell.
-func (m *manager) checkLateWill(t *metacache.Tenant, w *sessionpb.Will) error {
+// replacesWill reports whether the user who set w is connected with another will on the same topic. The new will reports
+// the next loss of the client, whereas w would follow what the client has published since its return.
+func (r *record) replacesWill(w *sessionpb.Will) bool {
+	if r.Attachment == nil || r.Will == nil || !bytes.Equal(r.Will.Topic, w.Topic) {
+		return false
+	}
+	userOf := func(w *sessionpb.Will) string { return access.ParseSubject(string(w.Subject), r.tenant).User }
+	return userOf(r.Will) == userOf(w)
+}
+
+// checkLateWill returns CodePrecondition if a postponed will is obsolete, and CodePressure if it is too early to tell.
+func (r *record) checkLateWill(t *metacache.Tenant, w *sessionpb.Will) error {
+	cfg := &r.m.cfg
+	if w.Late && r.replacesWill(w) {
+		if cfg.Publish.BlockedWithin(0) { // the client may leave again before it could publish anything
+			return errWillBlocked
+		}
+		return errWillReplaced
+	}
+
 	late := lateWill(w)
 	if late == nil {
 		return nil
 	}
-	if m.cfg.Publish.BlockedWithin(lateWillDelay) {
+	if cfg.Publish.BlockedWithin(lateWillDelay) {
 		return errWillBlocked
 	}
 
-	list, _, err := m.cfg.Retained.Open(t, string(w.Topic)).Next(1, 1, func(int) bool { return true })
+	list, _, err := cfg.Retained.Open(t, string(w.Topic)).Next(1, 1, func(int) bool { return true })
 	if len(list) > 0 && late.SupersededBy(&list[0].Record) {
 		return retained.ErrWillSuperseded
 	}

@@ -179,7 +179,7 @@ func (r *record) send(msg *sessionpb.Message) error {
 			},
 		}
 	} else {
-		if err := r.m.checkLateWill(t, w); err != nil {
+		if err := r.checkLateWill(t, w); err != nil {
 			return err
 		}
 
