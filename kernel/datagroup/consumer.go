@@ -173,7 +173,9 @@ func (c *consumer) attach(ctx context.Context) error {
 		case !kernel.UnavailableOrUnknown(err) && !l.ended(): // the leader has refused it
 			return err
 		}
-		retry.wait(ctx, l.ctx.Done(), nil)
+
+		// The end of the link must not cut the pause short. After an isolation, each new link may end at once.
+		retry.wait(ctx, nil, nil)
 	}
 }
 
@@ -423,15 +425,15 @@ func (c *consumer) reconnect() {
 			return
 		}
 
-		closing := client.ctx.Err() != nil
-		switch {
-		case !closing && c.member.awaitsMove(err):
+		mayPass := c.member.awaitsMove(err) || kernel.UnavailableOrUnknown(err)
+		if mayPass && client.ctx.Err() == nil {
 			retry.wait(client.ctx, nil, nil)
-		case closing || !kernel.UnavailableOrUnknown(err):
-			c.op.Lock() // Ended must not follow Leave
-			c.end(err)
-			c.op.Unlock()
+			continue
 		}
+
+		c.op.Lock() // Ended must not follow Leave
+		c.end(err)
+		c.op.Unlock()
 	}
 }
 
