@@ -49,7 +49,7 @@ func TestReadLogsChecksPermissions(t *testing.T) {
 	if c.May(kernel.Write, topology.KindTopic, "log") || c.May(kernel.Configure, topology.KindTopic, "log") {
 		t.Error("the reader may write to the topic or configure it, want neither")
 	}
-	if c.MayAny(topology.KindTopic, "other") {
+	if c.MayDo(kernel.OpDescribe, topology.KindTopic, "other") {
 		t.Error("the reader has a permission on another topic, want none")
 	}
 

@@ -135,7 +135,10 @@ func (c *Conn) PendingOffsets(ctx context.Context, group string) (map[datagroup.
 // Transactions is transaction.Service.List. It omits the IDs that the user may not describe.
 func (c *Conn) Transactions(ctx context.Context, q transaction.Query) ([]transaction.Description, error) {
 	list, err := c.b.Transactions.List(ctx, c.Tenant().Name(), q)
-	return slices.DeleteFunc(list, func(d transaction.Description) bool { return !c.MayAny(topology.KindTransaction, d.ID) }), err
+	isHidden := func(d transaction.Description) bool {
+		return !c.MayList(kernel.OpDescribe, topology.KindTransaction, d.ID)
+	}
+	return slices.DeleteFunc(list, isHidden), err
 }
 
 // Producers describes the idempotent and transactional producers of a partition. It requires read

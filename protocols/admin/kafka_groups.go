@@ -104,7 +104,7 @@ func (c *caller) visibleKafkaGroups(vhost string, groups []kafkaGroup) ([]kafkaG
 
 	err := c.withConn(vhost, func(conn *broker.Conn) error {
 		groups = slices.DeleteFunc(slices.Clone(groups), func(g kafkaGroup) bool {
-			return !conn.MayDo(kernel.OpDescribe, topology.KindGroup, g.Name)
+			return !conn.MayList(kernel.OpDescribe, topology.KindGroup, g.Name)
 		})
 		return nil
 	})

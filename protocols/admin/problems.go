@@ -78,7 +78,7 @@ func (c *caller) canSeeObjectOf(p *problem.Problem) (visible bool) {
 		return ok && c.canSeeShovel(spec)
 	case p.Object.Type == problem.GroupObject:
 		_ = c.withConn(p.Tenant, func(conn *broker.Conn) error { // after an error the group stays hidden
-			visible = conn.MayDo(kernel.OpDescribe, topology.KindGroup, p.Name)
+			visible = conn.MayList(kernel.OpDescribe, topology.KindGroup, p.Name)
 			return nil
 		})
 		return visible

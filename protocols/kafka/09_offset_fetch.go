@@ -190,7 +190,7 @@ func (c *conn) allOffsets(offsets []consumergroup.Offset) []kmsg.OffsetFetchResp
 	for i := range offsets {
 		o := &offsets[i]
 		if n := len(topics); n == 0 || topics[n-1].TopicID != o.Topic {
-			if t, ok := c.client.topics.TopicByID(o.Topic); ok && !c.mayDescribe(t.Name) {
+			if t, ok := c.client.topics.TopicByID(o.Topic); ok && !c.mayListTopic(t.Name) {
 				continue // the client did not ask for this topic, so it is not a denial
 			}
 			t, code := c.topicByID(o.Topic)

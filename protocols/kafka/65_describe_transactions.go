@@ -61,7 +61,7 @@ func (c *conn) describeTransaction(d *transaction.Description, out *kmsg.Describ
 
 	for i, p := range d.Partitions {
 		t, ok := c.client.topics.TopicByID(p.Topic)
-		if !ok || !c.mayDescribe(t.Name) {
+		if !ok || !c.mayListTopic(t.Name) {
 			continue
 		}
 		if len(out.Topics) == 0 || d.Partitions[i-1].Topic != p.Topic {

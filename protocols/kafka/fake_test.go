@@ -232,19 +232,20 @@ func (c *fakeClient) Identity() kernel.Identity         { return c.id }
 func (c *fakeClient) Counters() *kernel.TrafficCounters { return &c.counters }
 func (c *fakeClient) Close()                            {}
 
-func (c *fakeClient) Home() kernel.Location                                 { return kernel.Location{Group: 1} }
-func (c *fakeClient) MayDo(kernel.Operation, string, string) bool           { return true }
-func (c *fakeClient) MayDoByCluster(kernel.Operation, string, string) bool  { return true }
-func (c *fakeClient) MaySeeUser(string) bool                                { return true }
-func (c *fakeClient) MayMonitor(kernel.Operation) bool                      { return true }
-func (c *fakeClient) AllowOperation(kernel.Operation, string, string) error { return nil }
-func (c *fakeClient) AllowByCluster(kernel.Operation, string, string) error { return nil }
-func (c *fakeClient) AllowMonitor(kernel.Operation) error                   { return nil }
-func (c *fakeClient) AllowTag(...string) error                              { return nil }
-func (c *fakeClient) ACLs() []users.UserACL                                 { return nil }
-func (c *fakeClient) AddACLs(context.Context, []users.UserACL) error        { return nil }
-func (c *fakeClient) RemoveACLs(context.Context, []users.UserACL) error     { return nil }
-func (c *fakeClient) Users() []kernel.User                                  { return nil }
+func (c *fakeClient) Home() kernel.Location                                  { return kernel.Location{Group: 1} }
+func (c *fakeClient) MayDo(kernel.Operation, string, string) bool            { return true }
+func (c *fakeClient) MayList(kernel.Operation, string, string) bool          { return true }
+func (c *fakeClient) MayListByCluster(kernel.Operation, string, string) bool { return true }
+func (c *fakeClient) MaySeeUser(string) bool                                 { return true }
+func (c *fakeClient) MayMonitor(kernel.Operation) bool                       { return true }
+func (c *fakeClient) AllowOperation(kernel.Operation, string, string) error  { return nil }
+func (c *fakeClient) AllowByCluster(kernel.Operation, string, string) error  { return nil }
+func (c *fakeClient) AllowMonitor(kernel.Operation) error                    { return nil }
+func (c *fakeClient) AllowTag(...string) error                               { return nil }
+func (c *fakeClient) ACLs() []users.UserACL                                  { return nil }
+func (c *fakeClient) AddACLs(context.Context, []users.UserACL) error         { return nil }
+func (c *fakeClient) RemoveACLs(context.Context, []users.UserACL) error      { return nil }
+func (c *fakeClient) Users() []kernel.User                                   { return nil }
 func (c *fakeClient) ChangeScramKeys(context.Context, string, []string, []kernel.ScramKey) error {
 	return nil
 }

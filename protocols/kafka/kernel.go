@@ -102,7 +102,8 @@ type connection interface {
 type authorizer interface {
 	HasTag(tag string) bool
 	MayDo(op kernel.Operation, kind, name string) bool
-	MayDoByCluster(op kernel.Operation, kind, name string) bool
+	MayList(op kernel.Operation, kind, name string) bool
+	MayListByCluster(op kernel.Operation, kind, name string) bool
 	MayMonitor(op kernel.Operation) bool
 	MaySeeUser(name string) bool
 	AllowOperation(op kernel.Operation, kind, name string) error

@@ -24,14 +24,19 @@ func (c *conn) authorizeByCluster(op kernel.Operation, kind, name string) int16 
 	return resourceCode(kind, c.client.access.AllowByCluster(op, kind, name))
 }
 
-// mayDescribe reports whether a listing may show a topic.
+// mayListTopic reports whether a listing may show a topic that the request has not named.
+func (c *conn) mayListTopic(topic string) bool {
+	return c.client.access.MayList(kernel.OpDescribe, topology.KindTopic, topic)
+}
+
+// mayDescribe reports whether the user may know of a topic that the request has named.
 func (c *conn) mayDescribe(topic string) bool {
 	return c.client.access.MayDo(kernel.OpDescribe, topology.KindTopic, topic)
 }
 
 // mayListGroup reports whether ListGroups may show a group.
 func (c *conn) mayListGroup(name string) bool {
-	return c.awaitLease() == nil && c.client.access.MayDoByCluster(kernel.OpDescribe, topology.KindGroup, name)
+	return c.awaitLease() == nil && c.client.access.MayListByCluster(kernel.OpDescribe, topology.KindGroup, name)
 }
 
 // resourceCode returns the code for err, which may be nil.

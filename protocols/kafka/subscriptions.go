@@ -66,7 +66,7 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 
 		names = slices.Clone(names)
 		for _, k := range matched {
-			if name, _ := kafkaname.ToTopic(k); c.client.access.MayDo(kernel.OpRead, topology.KindTopic, name) {
+			if name, _ := kafkaname.ToTopic(k); c.client.access.MayList(kernel.OpRead, topology.KindTopic, name) {
 				names = append(names, k)
 			}
 		}

@@ -36,7 +36,7 @@ type AuthHTTP struct {
 	TopicBody JSONObject `key:"topic_body" secret:"yes" about:"JSON ''object'' that the emqx format sends to topic_path; empty sends clientid, username, topic and action"`
 
 	Timeout      time.Duration `key:"timeout" default:"5s" min:"100ms" max:"1m" about:"timeout of a request to the HTTP backend, after which it counts as unanswered"`
-	CacheTTL     time.Duration `key:"cache_ttl" default:"1m" min:"1s" max:"24h" about:"how long a permission from the HTTP backend is used, and a login while the backend does not answer"`
+	CacheTTL     time.Duration `key:"cache_ttl" default:"1m" min:"1s" max:"24h" about:"how long a permission from the HTTP backend is used, a denial in listings, and a login while the backend does not answer"`
 	CacheEntries int           `key:"cache_entries" advanced:"true" default:"100000" min:"100" max:"100000000" about:"maximum cached answers of the HTTP backend"`
 }
 

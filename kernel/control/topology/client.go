@@ -35,7 +35,7 @@ type Client struct {
 	// hadMQTTRules is set once the user has had MQTT rules. It is never cleared, because a subscription that only those
 	// rules permitted can briefly outlive them, and MayReceive must keep checking its messages.
 	hadMQTTRules atomic.Bool
-	unanswered   atomic.Uint32 // see Unanswered
+	unanswered   access.Failures // see Unanswered
 	onDenial     atomic.Pointer[func(permission string, err error)]
 
 	ignoresTopicDenials bool   // see IgnoreTopicDenials

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
@@ -50,14 +51,14 @@ func (c *Client) Permissions() *Permissions {
 	if h.rights.HasMQTTRules() {
 		c.hadMQTTRules.Store(true)
 	}
-	h.rights.CountUnanswered(&c.unanswered)
+	h.rights.RecordFailuresIn(&c.unanswered)
 	c.rights.Store(h)
 	return h
 }
 
 // Unanswered returns how many questions about the client an access.Authorizer has left unanswered. The May methods report
 // false for those, so a request whose result depends on them must end with UnansweredSince.
-func (c *Client) Unanswered() uint32 { return c.unanswered.Load() }
+func (c *Client) Unanswered() uint32 { return c.unanswered.Count() }
 
 // UnansweredSince returns access.ErrUnanswered if the result of Unanswered is no longer before.
 func (c *Client) UnansweredSince(before uint32) error {
@@ -93,12 +94,46 @@ func (c *Client) May(act kernel.Action, kind, name string) bool {
 	return c.MayDo(act.Operation(), kind, name)
 }
 
-// MayAny reports whether the user may describe an object, which any permission on it implies.
-func (c *Client) MayAny(kind, name string) bool { return c.MayDo(kernel.OpDescribe, kind, name) }
+// listingChecker is Checker for objects that the request has not named; see access.Question.ForListing.
+func (c *Client) listingChecker() access.Checker {
+	checker := c.Checker()
+	checker.Rights = checker.Rights.ForListing()
+	return checker
+}
 
-// MayDoByCluster reports whether access.Checker.ByCluster allows the operation.
-func (c *Client) MayDoByCluster(op kernel.Operation, kind, name string) bool {
-	return c.Checker().ByCluster(op, kind, name).Allowed
+// MayList is MayDo for a listing or a pattern, which selects among objects that the request has not named.
+func (c *Client) MayList(op kernel.Operation, kind, name string) bool {
+	return c.listingChecker().Operation(op, kind, name).Allowed
+}
+
+// MayListByCluster is MayList with access.Checker.ByCluster.
+func (c *Client) MayListByCluster(op kernel.Operation, kind, name string) bool {
+	return c.listingChecker().ByCluster(op, kind, name).Allowed
+}
+
+// listingQuestions is how many questions one listing asks an access.Authorizer at once. One at a time, a listing of a few
+// hundred topics would outlast the timeouts of clients whenever the cached answers have expired.
+const listingQuestions = 4
+
+// describable removes the topics that the user may not describe from a list.
+func (c *Client) describable(topics []*kernel.Topic) []*kernel.Topic {
+	isHidden := func(t *kernel.Topic) bool { return !c.MayList(kernel.OpDescribe, KindTopic, t.Name) }
+	if !c.Rights().Delegated() {
+		return slices.DeleteFunc(topics, isHidden)
+	}
+
+	var askers sync.WaitGroup
+	for first := range listingQuestions {
+		askers.Go(func() {
+			for i := first; i < len(topics); i += listingQuestions {
+				if isHidden(topics[i]) {
+					topics[i] = nil
+				}
+			}
+		})
+	}
+	askers.Wait()
+	return slices.DeleteFunc(topics, func(t *kernel.Topic) bool { return t == nil })
 }
 
 // MayMonitor reports whether access.Checker.Monitor allows the operation.
@@ -133,7 +168,8 @@ func (c *Client) Allow(act kernel.Action, kind, name string) error {
 	return c.AllowOperation(act.Operation(), kind, name)
 }
 
-// AllowAny returns CodeAccessRefused unless MayAny is true. It is for requests such as a passive declare.
+// AllowAny returns CodeAccessRefused unless the user may describe an object, which any permission on it implies. It is
+// for requests such as a passive declare.
 func (c *Client) AllowAny(kind, name string) error {
 	return c.AllowOperation(kernel.OpDescribe, kind, name)
 }
@@ -147,7 +183,7 @@ func (c *Client) AllowOneOf(kind, name string, ops ...kernel.Operation) error {
 	return c.AllowOperation(ops[0], kind, name)
 }
 
-// AllowByCluster returns CodeAccessRefused unless MayDoByCluster is true.
+// AllowByCluster returns CodeAccessRefused unless access.Checker.ByCluster allows the operation.
 func (c *Client) AllowByCluster(op kernel.Operation, kind, name string) error {
 	return c.Enforce(c.Checker().ByCluster(op, kind, name))
 }

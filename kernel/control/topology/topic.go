@@ -349,11 +349,11 @@ func (c *Client) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 func (c *Client) Topics() []*kernel.Topic {
 	var list []*kernel.Topic
 	c.tenant.Table().Topics(func(t *routing.Topic) {
-		if kt, ok := shown(t, true); ok && c.MayAny(KindTopic, kt.Name) {
+		if kt, ok := shown(t, true); ok {
 			list = append(list, kt)
 		}
 	})
-	return list
+	return c.describable(list)
 }
 
 // producerBlock is the number of producer IDs that one commit reserves.

@@ -38,6 +38,9 @@ type Question struct {
 	Name       string // of the exchange, queue or MQTT topic
 	Key        string // for ResourceTopic
 	Credential any    // kernel.Grant.Credential
+	// ForListing is set if the request did not name the object. Listings ask about every object again and again, so an
+	// older denial may answer them.
+	ForListing bool
 }
 
 // Resource is the kind of object that a Question is about.
@@ -58,13 +61,41 @@ const ResourceMQTT Resource = "mqtt"
 // delegatedLife is how long results that depend on an Authorizer's answers may be cached.
 const delegatedLife = time.Second
 
+// failureRest is how long all questions of a connection are unanswered after one was. Otherwise a failed check could be
+// followed by a related check that a cache allows. That mix would look like a deliberate restriction and could narrow a
+// stored subscription. A request with many questions would also wait for each.
+const failureRest = time.Second
+
+// Failures records the unanswered questions of one connection. The zero value is ready, and it is safe for concurrent use.
+type Failures struct {
+	count     atomic.Uint32
+	restUntil atomic.Pointer[time.Time] // see failureRest; nil before the first failure
+}
+
+// Count returns the number of unanswered questions.
+func (f *Failures) Count() uint32 { return f.count.Load() }
+
 // delegation is the part of Rights that asks an Authorizer.
 type delegation struct {
-	to     Authorizer
-	until  time.Time
-	shared bool
-	owner  *Rights        // records the unanswered questions
-	count  *atomic.Uint32 // may be nil
+	to         Authorizer
+	until      time.Time
+	shared     bool
+	forListing bool
+	owner      *Rights // records that a question was unanswered
+	failures   *Failures
+}
+
+// decide asks the Authorizer, unless the connection rests after a failure.
+func (d *delegation) decide(q Question) (allowed bool, err error) {
+	if until := d.failures.restUntil.Load(); until != nil && time.Now().Before(*until) {
+		return false, ErrUnanswered
+	}
+
+	allowed, err = d.to.Decide(q, d.shared)
+	if err != nil && !d.shared {
+		d.failures.restUntil.Store(new(time.Now().Add(failureRest)))
+	}
+	return allowed, err
 }
 
 // asksAboutTopics reports whether a TopicAuthorizer decides about the MQTT topics that no rule names.
@@ -85,13 +116,12 @@ func (r *Rights) ask(n Need, q Question) Decision {
 	q.ClientID = r.client
 	q.Address = r.id.Grant.Address
 	q.Credential = r.id.Grant.Credential
+	q.ForListing = r.delegation.forListing
 
-	allowed, err := r.delegation.to.Decide(q, r.delegation.shared)
+	allowed, err := r.delegation.decide(q)
 	if err != nil {
 		r.delegation.owner.unanswered.Store(true)
-		if r.delegation.count != nil {
-			r.delegation.count.Add(1)
-		}
+		r.delegation.failures.count.Add(1)
 	}
 
 	if !allowed && r.delegation.owner.Err() != nil {
@@ -100,10 +130,32 @@ func (r *Rights) ask(n Need, q Question) Decision {
 	return Decision{Allowed: allowed, Need: n, Rule: Rule{Source: Backend}}
 }
 
-// CountUnanswered makes r add its unanswered questions to count. It must be called before r is used.
-func (r *Rights) CountUnanswered(count *atomic.Uint32) {
+// RecordFailuresIn makes r share its unanswered questions with the other Rights of a connection. It must be called before
+// r is used.
+func (r *Rights) RecordFailuresIn(f *Failures) {
 	if r.Delegated() {
-		r.delegation.count = count
+		r.delegation.failures = f
+	}
+}
+
+// ForListing returns Rights like r whose questions have Question.ForListing set. r records the unanswered ones.
+func (r *Rights) ForListing() *Rights {
+	if !r.Delegated() {
+		return r
+	}
+
+	d := *r.delegation
+	d.forListing = true
+	return &Rights{
+		dir:        r.dir,
+		id:         r.id,
+		client:     r.client,
+		patterns:   r.patterns,
+		mqtt:       r.mqtt,
+		acls:       r.acls,
+		delegation: &d,
+		mqttClient: r.mqttClient,
+		onlyTopics: r.onlyTopics,
 	}
 }
 

@@ -109,7 +109,12 @@ func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 			d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 		}
 	case g.Delegated:
-		r.delegation = &delegation{to: d.authorizers[id.Authenticator()], until: time.Now().Add(delegatedLife), owner: r}
+		r.delegation = &delegation{
+			to:       d.authorizers[id.Authenticator()],
+			until:    time.Now().Add(delegatedLife),
+			owner:    r,
+			failures: new(Failures),
+		}
 		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 		r.addRuleSet()
 	default:

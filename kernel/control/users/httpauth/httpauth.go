@@ -42,12 +42,8 @@ const (
 	sharedRest = 10 * time.Second
 	// maxBackground limits the requests for such callers.
 	maxBackground = 32
-	// failureRest is how long all questions about a client are unanswered after one was. Otherwise a failed check could be
-	// followed by a related check that the cache allows. That mix would look like a deliberate restriction and could
-	// narrow a stored subscription.
-	failureRest = time.Second
-	// briefTTL is how long a denied permission is cached, and how long an accepted login serves new connections while the
-	// service answers.
+	// briefTTL is how long a denial answers a request that names its object, and how long an accepted login serves new
+	// connections while the service answers.
 	briefTTL = time.Second
 	// A client's failed request for a permission is repeated after firstRetry, and then after doubling pauses. No attempt
 	// begins later than maxRetryTime after the first, because the connection answers no pings meanwhile.
@@ -82,7 +78,6 @@ type service struct {
 
 	salt       string     // random, so that the cache reveals no password
 	answers    *lru.Cache // by digest; expired ones stay until they are evicted
-	failures   *lru.Cache // by user and client ID, the time of the last failed request
 	calls      singleflight.Group
 	background chan struct{} // slots
 	restUntil  atomic.Int64  // Unix nanoseconds; see sharedRest
@@ -105,6 +100,16 @@ type answer struct {
 	outage    error // see auth.Claims.Outage; nil in the cache
 }
 
+// answers reports whether a cached answer is recent enough for a question. Only listings reuse a denial until it expires,
+// so that a new right works at once for a request that names its object.
+func (a *answer) answers(q *access.Question) bool {
+	isCurrent := time.Now().Before(a.expires)
+	if a.allowed {
+		return isCurrent
+	}
+	return time.Since(a.received) < briefTTL || (q.ForListing && isCurrent)
+}
+
 // A parser reads a response. The text of its error follows the words "responded with".
 type parser func(status int, body []byte) (answer, error)
 
@@ -115,7 +120,6 @@ func newService(ctx context.Context, cfg Config, header http.Header, parse parse
 		return nil, fmt.Errorf("create the cache: %w", err)
 	}
 
-	failures, _ := lru.New(cfg.CacheEntries) // as above
 	transport := &http.Transport{
 		TLSClientConfig:        &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12},
 		MaxIdleConnsPerHost:    maxRequests,
@@ -124,18 +128,16 @@ func newService(ctx context.Context, cfg Config, header http.Header, parse parse
 	}
 	context.AfterFunc(ctx, transport.CloseIdleConnections)
 	s := &service{
-		header:   header,
-		parse:    parse,
-		logins:   auth.NewTurns[netip.Addr](maxLogins),
-		requests: auth.NewTurns[string](maxRequests),
-		ctx:      ctx,
-		cfg:      cfg,
-		salt:     rand.Text(),
-		answers:  answers,
-		failures: failures,
-		background: make(chan struct{},
-			maxBackground),
-		log: cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Minute}),
+		header:     header,
+		parse:      parse,
+		logins:     auth.NewTurns[netip.Addr](maxLogins),
+		requests:   auth.NewTurns[string](maxRequests),
+		ctx:        ctx,
+		cfg:        cfg,
+		salt:       rand.Text(),
+		answers:    answers,
+		background: make(chan struct{}, maxBackground),
+		log:        cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Minute}),
 		client: &http.Client{
 			Transport: transport,
 			Timeout:   cfg.Timeout,
@@ -201,22 +203,12 @@ var errNoAnswer = errors.New("the authentication service has not answered")
 // decide answers q with the response to r. A shared caller gets the last answer, however old, while a new
 // one is fetched.
 func (s *service) decide(q *access.Question, r request, shared bool) (allowed bool, err error) {
-	client := [...]string{q.User, q.ClientID} // a fleet may share one user name
-	failed, ok := s.failures.Peek(client)
-	if ok && !shared && time.Since(failed.(time.Time)) < failureRest {
-		return false, errNoAnswer
-	}
-
 	last, known := s.cached(r)
 	switch {
-	case known && time.Now().Before(last.expires):
+	case known && last.answers(q):
 		return last.allowed, nil
 	case !shared:
-		allowed, err := s.fetchWithRetries(r)
-		if err != nil {
-			s.failures.Add(client, time.Now())
-		}
-		return allowed, err
+		return s.fetchWithRetries(r)
 	}
 
 	result := s.fetchInBackground(r)
@@ -393,9 +385,6 @@ func (s *service) send(ctx context.Context, r request) (answer, error) {
 
 	a.received = time.Now()
 	a.expires = a.received.Add(s.cfg.CacheTTL)
-	if !a.allowed {
-		a.expires = a.received.Add(briefTTL)
-	}
 	if !a.loginEnds.IsZero() && a.loginEnds.Before(a.expires) {
 		a.expires = a.loginEnds
 	}

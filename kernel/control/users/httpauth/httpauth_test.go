@@ -332,3 +332,31 @@ func TestDenialIsCachedForASecondAndABriefFailureIsWaitedFor(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyListingsReuseADenialUntilItExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, service := newScriptedBackend(t)
+		listed := readQueue
+		listed.ForListing = true
+
+		for _, next := range []struct {
+			q     access.Question
+			pause time.Duration
+			want  bool
+		}{
+			{listed, 59 * time.Second, false},
+			{listed, time.Minute, true},
+			{readQueue, time.Second, true},
+		} {
+			time.Sleep(time.Hour)
+			service.body.Store("deny")
+			allows(b, listed, false)
+			service.body.Store("allow")
+			time.Sleep(next.pause)
+
+			if got := allows(b, next.q, false); got != next.want {
+				t.Errorf("for a listing = %t, %v after a denial: got %t, want %t", next.q.ForListing, next.pause, got, next.want)
+			}
+		}
+	})
+}
