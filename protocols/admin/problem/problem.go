@@ -52,6 +52,7 @@ type Kind string
 const (
 	NotReady       Kind = "not_ready"
 	Alarm          Kind = "alarm"
+	Backlog        Kind = "backlog"
 	MissingNode    Kind = "missing_node"
 	NoQuorum       Kind = "no_quorum"
 	MissingReplica Kind = "missing_replica"
@@ -80,8 +81,8 @@ const (
 
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
-	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
-	DefinitionsFile,
+	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles,
+	Loopback, DefinitionsFile,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
 	FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
 }

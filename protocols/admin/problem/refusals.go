@@ -22,7 +22,7 @@ var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 	kernel.RefusalLimit: {"are refused by a limit",
 		"If the load is intended, raise the limit or quota that the clients are told."},
 	kernel.RefusalUnavailable: {"cannot be served",
-		"Remove the cause, which the clients are told. Other problems may give its details."},
+		"Remove the cause. Other problems may give its details."},
 	kernel.RefusalWaiting: {"wait for long",
 		"Lower the load, or raise the quota if one is the cause, or check the disks and processors of the nodes."},
 	clientevent.RefusalMissingTopic: {"name a missing topic",

@@ -185,6 +185,23 @@ func (r *record) describeSubscriptions(backlogs []inbox.Backlog) ([]*sessionpb.S
 	return list, nil
 }
 
+func (l listing) LargeBacklogs(ctx context.Context, req *sessionpb.LargeBacklogsRequest) (*sessionpb.SessionBacklogs, error) {
+	if err := await(ctx, l.m.ready); err != nil {
+		return nil, err
+	}
+
+	list, err := l.m.inboxes.LargeBacklogs(req.MinBytes, int(req.Limit))
+	res := &sessionpb.SessionBacklogs{}
+	for _, b := range list {
+		res.Sessions = append(res.Sessions, &sessionpb.SessionBacklog{
+			Tenant:   []byte(b.Tenant),
+			ClientId: []byte(b.ClientID),
+			Bytes:    b.Bytes,
+		})
+	}
+	return res, err
+}
+
 func (l listing) Totals(context.Context, *kernelpb.Empty) (*sessionpb.GroupTotals, error) {
 	return l.m.groupTotals(), nil
 }

@@ -953,6 +953,162 @@ func (x *Subscriber) GetState() string {
 	return ""
 }
 
+type LargeBacklogsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MinBytes      int64                  `protobuf:"varint,1,opt,name=min_bytes,json=minBytes,proto3" json:"min_bytes,omitempty"`
+	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LargeBacklogsRequest) Reset() {
+	*x = LargeBacklogsRequest{}
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LargeBacklogsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LargeBacklogsRequest) ProtoMessage() {}
+
+func (x *LargeBacklogsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LargeBacklogsRequest.ProtoReflect.Descriptor instead.
+func (*LargeBacklogsRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *LargeBacklogsRequest) GetMinBytes() int64 {
+	if x != nil {
+		return x.MinBytes
+	}
+	return 0
+}
+
+func (x *LargeBacklogsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type SessionBacklogs struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sessions      []*SessionBacklog      `protobuf:"bytes,1,rep,name=sessions,proto3" json:"sessions,omitempty"` // the largest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SessionBacklogs) Reset() {
+	*x = SessionBacklogs{}
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionBacklogs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionBacklogs) ProtoMessage() {}
+
+func (x *SessionBacklogs) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SessionBacklogs.ProtoReflect.Descriptor instead.
+func (*SessionBacklogs) Descriptor() ([]byte, []int) {
+	return file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SessionBacklogs) GetSessions() []*SessionBacklog {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
+type SessionBacklog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	ClientId      []byte                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // an estimate
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SessionBacklog) Reset() {
+	*x = SessionBacklog{}
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionBacklog) ProtoMessage() {}
+
+func (x *SessionBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SessionBacklog.ProtoReflect.Descriptor instead.
+func (*SessionBacklog) Descriptor() ([]byte, []int) {
+	return file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *SessionBacklog) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *SessionBacklog) GetClientId() []byte {
+	if x != nil {
+		return x.ClientId
+	}
+	return nil
+}
+
+func (x *SessionBacklog) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 var File_kernel_protocolstate_mqtt_session_sessionpb_listing_proto protoreflect.FileDescriptor
 
 const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "" +
@@ -1043,12 +1199,22 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "
 	"\x03qos\x18\x04 \x01(\rR\x03qos\x12\x16\n" +
 	"\x06stored\x18\x05 \x01(\bR\x06stored\x12\x1c\n" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\x12\x14\n" +
-	"\x05state\x18P \x01(\tR\x05state2\xaf\x02\n" +
+	"\x05state\x18P \x01(\tR\x05state\"I\n" +
+	"\x14LargeBacklogsRequest\x12\x1b\n" +
+	"\tmin_bytes\x18\x01 \x01(\x03R\bminBytes\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"N\n" +
+	"\x0fSessionBacklogs\x12;\n" +
+	"\bsessions\x18\x01 \x03(\v2\x1f.trivium.session.SessionBacklogR\bsessions\"[\n" +
+	"\x0eSessionBacklog\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1b\n" +
+	"\tclient_id\x18\x02 \x01(\fR\bclientId\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes2\x89\x03\n" +
 	"\aListing\x12C\n" +
 	"\x04Scan\x12\x1c.trivium.session.ScanRequest\x1a\x1d.trivium.session.ScanResponse\x12K\n" +
 	"\bDescribe\x12 .trivium.session.DescribeRequest\x1a\x1d.trivium.session.Descriptions\x12=\n" +
 	"\x06Totals\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.session.GroupTotals\x12S\n" +
-	"\vSubscribers\x12#.trivium.session.SubscribersRequest\x1a\x1f.trivium.session.SubscriberListBKZIgithub.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpbb\x06proto3"
+	"\vSubscribers\x12#.trivium.session.SubscribersRequest\x1a\x1f.trivium.session.SubscriberList\x12X\n" +
+	"\rLargeBacklogs\x12%.trivium.session.LargeBacklogsRequest\x1a .trivium.session.SessionBacklogsBKZIgithub.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpbb\x06proto3"
 
 var (
 	file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDescOnce sync.Once
@@ -1062,7 +1228,7 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDescGZIP(
 	return file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDescData
 }
 
-var file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_goTypes = []any{
 	(*Selector)(nil),                   // 0: trivium.session.Selector
 	(*ScanRequest)(nil),                // 1: trivium.session.ScanRequest
@@ -1077,30 +1243,36 @@ var file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_goTypes = []a
 	(*TopicName)(nil),                  // 10: trivium.session.TopicName
 	(*SubscriberList)(nil),             // 11: trivium.session.SubscriberList
 	(*Subscriber)(nil),                 // 12: trivium.session.Subscriber
-	(*kernelpb.ShareGroupAddress)(nil), // 13: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),             // 14: trivium.kernel.Empty
+	(*LargeBacklogsRequest)(nil),       // 13: trivium.session.LargeBacklogsRequest
+	(*SessionBacklogs)(nil),            // 14: trivium.session.SessionBacklogs
+	(*SessionBacklog)(nil),             // 15: trivium.session.SessionBacklog
+	(*kernelpb.ShareGroupAddress)(nil), // 16: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),             // 17: trivium.kernel.Empty
 }
 var file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_depIdxs = []int32{
 	0,  // 0: trivium.session.ScanRequest.selector:type_name -> trivium.session.Selector
 	5,  // 1: trivium.session.Descriptions.sessions:type_name -> trivium.session.Description
 	6,  // 2: trivium.session.Description.subscriptions:type_name -> trivium.session.SubscriptionDescription
-	13, // 3: trivium.session.SubscriptionDescription.group:type_name -> trivium.kernel.ShareGroupAddress
+	16, // 3: trivium.session.SubscriptionDescription.group:type_name -> trivium.kernel.ShareGroupAddress
 	8,  // 4: trivium.session.GroupTotals.tenants:type_name -> trivium.session.TenantTotals
 	10, // 5: trivium.session.SubscribersRequest.names:type_name -> trivium.session.TopicName
 	12, // 6: trivium.session.SubscriberList.subscribers:type_name -> trivium.session.Subscriber
-	1,  // 7: trivium.session.Listing.Scan:input_type -> trivium.session.ScanRequest
-	3,  // 8: trivium.session.Listing.Describe:input_type -> trivium.session.DescribeRequest
-	14, // 9: trivium.session.Listing.Totals:input_type -> trivium.kernel.Empty
-	9,  // 10: trivium.session.Listing.Subscribers:input_type -> trivium.session.SubscribersRequest
-	2,  // 11: trivium.session.Listing.Scan:output_type -> trivium.session.ScanResponse
-	4,  // 12: trivium.session.Listing.Describe:output_type -> trivium.session.Descriptions
-	7,  // 13: trivium.session.Listing.Totals:output_type -> trivium.session.GroupTotals
-	11, // 14: trivium.session.Listing.Subscribers:output_type -> trivium.session.SubscriberList
-	11, // [11:15] is the sub-list for method output_type
-	7,  // [7:11] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	15, // 7: trivium.session.SessionBacklogs.sessions:type_name -> trivium.session.SessionBacklog
+	1,  // 8: trivium.session.Listing.Scan:input_type -> trivium.session.ScanRequest
+	3,  // 9: trivium.session.Listing.Describe:input_type -> trivium.session.DescribeRequest
+	17, // 10: trivium.session.Listing.Totals:input_type -> trivium.kernel.Empty
+	9,  // 11: trivium.session.Listing.Subscribers:input_type -> trivium.session.SubscribersRequest
+	13, // 12: trivium.session.Listing.LargeBacklogs:input_type -> trivium.session.LargeBacklogsRequest
+	2,  // 13: trivium.session.Listing.Scan:output_type -> trivium.session.ScanResponse
+	4,  // 14: trivium.session.Listing.Describe:output_type -> trivium.session.Descriptions
+	7,  // 15: trivium.session.Listing.Totals:output_type -> trivium.session.GroupTotals
+	11, // 16: trivium.session.Listing.Subscribers:output_type -> trivium.session.SubscriberList
+	14, // 17: trivium.session.Listing.LargeBacklogs:output_type -> trivium.session.SessionBacklogs
+	13, // [13:18] is the sub-list for method output_type
+	8,  // [8:13] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_init() }
@@ -1116,7 +1288,7 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc), len(file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,10 +22,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Listing_Scan_FullMethodName        = "/trivium.session.Listing/Scan"
-	Listing_Describe_FullMethodName    = "/trivium.session.Listing/Describe"
-	Listing_Totals_FullMethodName      = "/trivium.session.Listing/Totals"
-	Listing_Subscribers_FullMethodName = "/trivium.session.Listing/Subscribers"
+	Listing_Scan_FullMethodName          = "/trivium.session.Listing/Scan"
+	Listing_Describe_FullMethodName      = "/trivium.session.Listing/Describe"
+	Listing_Totals_FullMethodName        = "/trivium.session.Listing/Totals"
+	Listing_Subscribers_FullMethodName   = "/trivium.session.Listing/Subscribers"
+	Listing_LargeBacklogs_FullMethodName = "/trivium.session.Listing/LargeBacklogs"
 )
 
 // ListingClient is the client API for Listing service.
@@ -39,6 +40,8 @@ type ListingClient interface {
 	Totals(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*GroupTotals, error)
 	// Subscribers searches the inbox of a tenant, at bounded cost.
 	Subscribers(ctx context.Context, in *SubscribersRequest, opts ...grpc.CallOption) (*SubscriberList, error)
+	// LargeBacklogs lists the offline sessions that keep the most bytes. It may read all stored sessions.
+	LargeBacklogs(ctx context.Context, in *LargeBacklogsRequest, opts ...grpc.CallOption) (*SessionBacklogs, error)
 }
 
 type listingClient struct {
@@ -89,6 +92,16 @@ func (c *listingClient) Subscribers(ctx context.Context, in *SubscribersRequest,
 	return out, nil
 }
 
+func (c *listingClient) LargeBacklogs(ctx context.Context, in *LargeBacklogsRequest, opts ...grpc.CallOption) (*SessionBacklogs, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SessionBacklogs)
+	err := c.cc.Invoke(ctx, Listing_LargeBacklogs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ListingServer is the server API for Listing service.
 // All implementations should embed UnimplementedListingServer
 // for forward compatibility.
@@ -100,6 +113,8 @@ type ListingServer interface {
 	Totals(context.Context, *kernelpb.Empty) (*GroupTotals, error)
 	// Subscribers searches the inbox of a tenant, at bounded cost.
 	Subscribers(context.Context, *SubscribersRequest) (*SubscriberList, error)
+	// LargeBacklogs lists the offline sessions that keep the most bytes. It may read all stored sessions.
+	LargeBacklogs(context.Context, *LargeBacklogsRequest) (*SessionBacklogs, error)
 }
 
 // UnimplementedListingServer should be embedded to have
@@ -120,6 +135,9 @@ func (UnimplementedListingServer) Totals(context.Context, *kernelpb.Empty) (*Gro
 }
 func (UnimplementedListingServer) Subscribers(context.Context, *SubscribersRequest) (*SubscriberList, error) {
 	return nil, status.Error(codes.Unimplemented, "method Subscribers not implemented")
+}
+func (UnimplementedListingServer) LargeBacklogs(context.Context, *LargeBacklogsRequest) (*SessionBacklogs, error) {
+	return nil, status.Error(codes.Unimplemented, "method LargeBacklogs not implemented")
 }
 func (UnimplementedListingServer) testEmbeddedByValue() {}
 
@@ -213,6 +231,24 @@ func _Listing_Subscribers_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Listing_LargeBacklogs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LargeBacklogsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ListingServer).LargeBacklogs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Listing_LargeBacklogs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ListingServer).LargeBacklogs(ctx, req.(*LargeBacklogsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Listing_ServiceDesc is the grpc.ServiceDesc for Listing service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -235,6 +271,10 @@ var Listing_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Subscribers",
 			Handler:    _Listing_Subscribers_Handler,
+		},
+		{
+			MethodName: "LargeBacklogs",
+			Handler:    _Listing_LargeBacklogs_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,57 @@
+package problem
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+)
+
+const (
+	// maxNamedBacklogs is how many backlogs are named as causes of a disk alarm.
+	maxNamedBacklogs = 5
+	// A backlog counts as a cause if it has at least 1/backlogShare of the space that the node keeps free (disk.low).
+	// Removing a smaller one would not help.
+	backlogShare = 16
+)
+
+// ofBacklogs names the offline sessions and the queues without consumers that fill the disk, while a node has a disk alarm.
+func (s *Service) ofBacklogs(ctx context.Context, nodes []*statuspb.NodeFigures) (list []Problem) {
+	var keptFree int64
+	for _, n := range nodes {
+		if _, hasAlarm := n.Alarms["disk"]; hasAlarm {
+			keptFree = max(keptFree, n.DiskLimit)
+		}
+	}
+	if keptFree == 0 {
+		return nil
+	}
+
+	for _, b := range s.broker.Status.UnreadBacklogs(ctx, max(keptFree/backlogShare, 1), maxNamedBacklogs) {
+		p := Problem{
+			Kind:     Backlog,
+			Severity: Warning,
+			Tenant:   b.Tenant,
+			Name:     b.Name,
+		}
+
+		size := fmt.Sprintf("about %.1f MiB", float64(b.Bytes)/(1<<20))
+		if b.IsSession {
+			p.Title = "The backlog of an offline session fills the disk"
+			p.Object = Object{SessionObject, b.Name}
+			p.Message = fmt.Sprintf("MQTT session '%s' is offline, and keeps %s of messages.", b.Name, size)
+			p.Advice = "Connect its client, which can receive them during the alarm. If it is gone for good, run: " +
+				kernel.Command(b.Tenant, []string{"session", "delete"}, b.Name)
+		} else {
+			p.Title = "The backlog of an abandoned queue fills the disk"
+			p.Object = Object{QueueObject, b.Name}
+			p.Message = fmt.Sprintf("Queue '%s' has no consumer, and keeps %s of messages.", b.Name, size)
+			p.Advice = "Start a consumer, which can receive them during the alarm. To discard them, run: " +
+				kernel.Command(b.Tenant, []string{"queue", "purge"}, b.Name)
+			p.Public = Text{p.Message, p.Advice}
+		}
+		list = append(list, p)
+	}
+	return list
+}
