@@ -33,9 +33,24 @@ const (
 	CodeTimeout                    // a consumer held a record for longer than its timeout
 )
 
+// Cause tells apart errors of one Code to which callers react differently, so that none of them must read Error.Detail.
+// Its values are sent between nodes.
+type Cause uint8
+
+// The causes. Most errors have none.
+const (
+	NoCause          Cause = iota
+	CauseQueueFull         // a queue has rejected a publish; see ErrQueueFull
+	CauseNoRoom            // a queue is at its length limit, so a publish was not tried
+	CauseBusy              // see ErrBusy
+	CauseMemoryQuota       // the tenant has used up its quota of memory
+	CauseNodeMemory        // the node has no more memory for the tenant
+)
+
 // Error is the type of all errors that clients may see.
 type Error struct {
 	Code   Code
+	Cause  Cause
 	Object string // kind of object: "exchange", "queue", "topic", "group", "user", ...
 	Name   string // its name, as the caller gave it
 	Detail string // human-readable sentence without a trailing period
@@ -46,10 +61,11 @@ type Error struct {
 var (
 	ErrQueueFull = &Error{
 		Code:   CodeLimit,
+		Cause:  CauseQueueFull,
 		Object: "queue",
 		Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)",
 	}
-	ErrBusy = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
+	ErrBusy = &Error{Code: CodeLimit, Cause: CauseBusy, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
 )
 
 // Error implements error.
@@ -64,16 +80,19 @@ func (e *Error) Error() string {
 	}
 }
 
-// Is lets errors.Is(err, &Error{Code: c}) match any error of code c. Other targets match
-// equal errors, and a target without a name matches every name.
+// Is lets errors.Is(err, &Error{Code: c}) match any error of code c. A target with a Cause matches
+// the errors with that cause, and other targets match equal errors. A target without a name matches every name.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	if !ok || t.Code != e.Code {
 		return false
 	}
 
-	onlyCode := t.Object == "" && t.Detail == ""
+	onlyCode := t.Cause == NoCause && t.Object == "" && t.Detail == ""
 	sameKind := t.Object == e.Object && t.Detail == e.Detail
+	if t.Cause != NoCause {
+		sameKind = t.Cause == e.Cause
+	}
 	return onlyCode || (sameKind && (t.Name == "" || t.Name == e.Name))
 }
 
@@ -93,6 +112,14 @@ func CodeOf(err error) Code {
 		return e.Code
 	}
 	return CodeInternal
+}
+
+// CauseOf returns the cause of err, or NoCause if it carries none.
+func CauseOf(err error) Cause {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Cause
+	}
+	return NoCause
 }
 
 // UnavailableOrUnknown reports whether err is CodeUnavailable or CodeUnknown. Neither means that

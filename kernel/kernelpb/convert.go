@@ -16,7 +16,7 @@ func NewError(err error) *Error {
 		return nil
 	}
 	if e, ok := errors.AsType[*kernel.Error](err); ok {
-		return &Error{Code: uint32(e.Code), Object: e.Object, Name: []byte(e.Name), Detail: []byte(e.Detail)}
+		return &Error{Code: uint32(e.Code), Cause: uint32(e.Cause), Object: e.Object, Name: []byte(e.Name), Detail: []byte(e.Detail)}
 	}
 	return &Error{Detail: []byte(err.Error())}
 }
@@ -26,7 +26,13 @@ func (e *Error) Err() error {
 	if e == nil {
 		return nil
 	}
-	return &kernel.Error{Code: kernel.Code(e.Code), Object: e.Object, Name: string(e.Name), Detail: string(e.Detail)}
+	return &kernel.Error{
+		Code:   kernel.Code(e.Code),
+		Cause:  kernel.Cause(e.Cause),
+		Object: e.Object,
+		Name:   string(e.Name),
+		Detail: string(e.Detail),
+	}
 }
 
 // NewGroupAddress converts a.

@@ -30,6 +30,7 @@ type Error struct {
 	Object        string                 `protobuf:"bytes,2,opt,name=object,proto3" json:"object,omitempty"`
 	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Detail        []byte                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	Cause         uint32                 `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -90,6 +91,13 @@ func (x *Error) GetDetail() []byte {
 		return x.Detail
 	}
 	return nil
+}
+
+func (x *Error) GetCause() uint32 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
 }
 
 // Empty is the request or response of a call that has none.
@@ -777,12 +785,13 @@ var File_kernel_kernelpb_kernel_proto protoreflect.FileDescriptor
 
 const file_kernel_kernelpb_kernel_proto_rawDesc = "" +
 	"\n" +
-	"\x1ckernel/kernelpb/kernel.proto\x12\x0etrivium.kernel\"_\n" +
+	"\x1ckernel/kernelpb/kernel.proto\x12\x0etrivium.kernel\"u\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06object\x18\x02 \x01(\tR\x06object\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\fR\x06detail\"\a\n" +
+	"\x06detail\x18\x04 \x01(\fR\x06detail\x12\x14\n" +
+	"\x05cause\x18\x05 \x01(\rR\x05cause\"\a\n" +
 	"\x05Empty\"k\n" +
 	"\x11ShareGroupAddress\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +

@@ -13,9 +13,7 @@
 package account
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -152,37 +150,29 @@ func (a *Account) Charge(k Kind, n int64) error {
 	return nil
 }
 
-// refusalMark ends the text of every refusal.
-const refusalMark = "(vhost limit " + kernel.QuotaMemory + ")"
-
-// shortageReason precedes refusalMark in a refusal that the tenant's quota did not cause.
-const shortageReason = "the node has no more for it"
-
 // Refuse counts and returns the refusal of n bytes, for a caller that has compared them with Room.
 func (a *Account) Refuse(k Kind, n int64) error {
 	a.refused.Add(1)
 	a.ledger.refused.Store(a)
 	u := a.Usage()
-	reason := shortageReason
+	cause, reason := kernel.CauseNodeMemory, "the node has no more for it"
 	if n > a.quotaRoom(k) {
-		reason = "its quota is " + formatBytes(u.Quota)
+		cause, reason = kernel.CauseMemoryQuota, "its quota is "+formatBytes(u.Quota)
 	}
 	return &kernel.Error{
 		Code:   kernel.CodeLimit,
-		Detail: fmt.Sprintf("no memory for %s: %s, and %s %s", k, u, reason, refusalMark),
+		Cause:  cause,
+		Detail: fmt.Sprintf("no memory for %s: %s, and %s (vhost limit %s)", k, u, reason, kernel.QuotaMemory),
 	}
 }
 
 // IsRefusal reports whether err is a refusal of an account, on any node.
 func IsRefusal(err error) bool {
-	e, ok := errors.AsType[*kernel.Error](err)
-	return ok && e.Code == kernel.CodeLimit && strings.HasSuffix(e.Detail, refusalMark)
+	return IsShortage(err) || kernel.CauseOf(err) == kernel.CauseMemoryQuota
 }
 
 // IsShortage reports whether err is a refusal for lack of memory on a node, rather than for the tenant's quota.
-func IsShortage(err error) bool {
-	return IsRefusal(err) && strings.Contains(err.Error(), shortageReason+" "+refusalMark)
-}
+func IsShortage(err error) bool { return kernel.CauseOf(err) == kernel.CauseNodeMemory }
 
 // Usage is a snapshot of an account. Sizes are in bytes.
 type Usage struct {

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // A connection that holds memory is closed only if others have waited for that memory for Patience, and
@@ -16,7 +18,8 @@ const (
 
 // Reasons for closing a connection.
 var (
-	ErrSlowHolder   = errors.New("the client moved less than 1 kB/s while others waited 30 s for its memory " + refusalMark)
+	ErrSlowHolder = errors.New(
+		"the client moved less than 1 kB/s while others waited 30 s for its memory (vhost limit " + kernel.QuotaMemory + ")")
 	ErrWriteTimeout = errors.New("the client has stopped reading")
 )
 
