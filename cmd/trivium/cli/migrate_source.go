@@ -17,6 +17,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/bridge/remote"
 )
 
 // envSourcePassword holds the password for RabbitMQ, if the URL has none.
@@ -220,7 +221,7 @@ func (r *rabbitMQ) declarePassive(q *sourceQueue) (amqp091.Queue, error) {
 			return amqp091.Queue{}, err
 		}
 		if conn, err = amqp091.DialTLS(r.uri(q.VHost), config); err != nil {
-			return amqp091.Queue{}, fmt.Errorf("connect to RabbitMQ for tenant '%s': %w", q.VHost, err)
+			return amqp091.Queue{}, fmt.Errorf("connect to RabbitMQ for tenant '%s': %w", q.VHost, remote.ExplainAMQPLogin(err))
 		}
 		r.conns[q.VHost] = conn
 	}

@@ -29,16 +29,17 @@ func dialAMQP(ctx context.Context, s *Server) (*amqpClient, error) {
 		mechanism = &amqp.ExternalAuth{}
 	}
 
+	properties := amqp.Table{"connection_name": s.clientName()}
 	_ = socket.SetDeadline(time.Now().Add(connectTimeout)) // the library clears it after the handshake
 	conn, err := amqp.DialConfig("amqp://", amqp.Config{
 		Dial:       func(string, string) (net.Conn, error) { return socket, nil },
-		SASL:       []amqp.Authentication{mechanism},
+		SASL:       []amqp.Authentication{explicitRefusal{mechanism, properties}},
 		Vhost:      cmp.Or(s.Tenant, "/"),
-		Properties: amqp.Table{"connection_name": s.clientName()},
+		Properties: properties,
 	})
 	if err != nil {
 		_ = socket.Close()
-		return nil, fmt.Errorf("log in: %w", err)
+		return nil, loginError(err)
 	}
 
 	c := &amqpClient{conn: conn}

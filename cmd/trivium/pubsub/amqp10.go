@@ -38,7 +38,7 @@ func dialAMQP10(ctx context.Context, s *Server) (*amqp10Client, error) {
 	})
 	if err != nil {
 		_ = socket.Close()
-		return nil, fmt.Errorf("log in: %w", err)
+		return nil, loginError(err)
 	}
 
 	c := &amqp10Client{conn: conn}

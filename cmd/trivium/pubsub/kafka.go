@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync/atomic"
 	"time"
@@ -41,6 +42,9 @@ func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, er
 
 	if err := c.Ping(ctx); err != nil {
 		c.Close()
+		if errors.Is(err, io.EOF) {
+			return nil, loginError(err)
+		}
 		return nil, err
 	}
 	return c, nil

@@ -74,7 +74,7 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 		if ack != nil {
 			err = errors.New((&packets.Connack{ReasonCode: ack.ReasonCode}).Reason())
 		}
-		return nil, fmt.Errorf("log in: %w", err)
+		return nil, loginError(err)
 	}
 	return c, nil
 }

@@ -69,11 +69,21 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 	config.Properties.SetClientConnectionName("Trivium shovel " + spec.Name)
 	if c.Connection, err = amqp091.DialConfig(withShortHeartbeat(*u), config); err != nil {
 		_ = c.socket.Close() // the library may have closed it
-		return err
+		return ExplainAMQPLogin(err)
 	}
 
 	if err = setUp(c); err != nil {
 		c.Close()
+	}
+	return err
+}
+
+// ExplainAMQPLogin completes the error of a dial. The library takes any socket that closes during the login for a wrong
+// password. It returns other errors unchanged.
+func ExplainAMQPLogin(err error) error {
+	if errors.Is(err, amqp091.ErrCredentials) {
+		return errors.New("the broker closed the connection during the login: " +
+			"either the user name or password is wrong, or the broker cannot check them at present")
 	}
 	return err
 }
