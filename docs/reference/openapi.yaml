@@ -6946,6 +6946,11 @@ components:
     Shovel:
       type: object
       properties:
+        collected:
+          type: integer
+          format: int64
+          description: collected counts the messages in the shovel's own queue, which its deletion discards, or is -1 if that is unknown. It is absent unless the source is an exchange or an MQTT filter of this cluster.
+          x-omitempty: true
         dead_letter_queue:
           type: string
           description: the queue is created for its first message
@@ -6990,6 +6995,10 @@ components:
         src_topic: {type: string, x-omitempty: true}
         src_uri: {type: string}
         state: {type: string}
+        target_full:
+          type: boolean
+          description: target_full is set if the shovel is blocked until a target queue is below its length limit.
+          x-omitempty: true
         timestamp: {type: string}
         type: {type: string, description: 'dynamic, move, redrive or migration'}
         unroutable: {type: integer, maximum: 18446744073709552000, minimum: 0}

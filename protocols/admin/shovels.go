@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
@@ -50,6 +52,7 @@ func (c *caller) describeShovels(specs []*shovel.Spec) []api.Shovel {
 			TargetTopic:    to.Topic,
 			State:          status.State,
 			Reason:         status.Reason,
+			TargetFull:     status.TargetFull,
 			LastError:      status.LastError,
 			Moved:          status.Moved,
 			Refused:        status.Refused,
@@ -84,7 +87,34 @@ func (c *caller) describeShovels(specs []*shovel.Spec) []api.Shovel {
 		}
 		list[i] = info
 	}
+
+	c.countCollected(specs, list)
 	return list
+}
+
+// countCollected sets Collected in the descriptions of specs. It measures the queues, because a stopped shovel has no lag.
+func (c *caller) countCollected(specs []*shovel.Spec, list []api.Shovel) {
+	var queues []status.ShareGroup
+	var counts []*int64
+	for i, spec := range specs {
+		if !spec.Source.CollectsHere() {
+			continue
+		}
+
+		list[i].Collected = new(int64)
+		source := c.s.bridges.Shovels.SourceQueue(spec)
+		if q, ok := c.s.status.Queue(source.Tenant, source.Name); ok && source.Own {
+			queues = append(queues, q)
+			counts = append(counts, list[i].Collected)
+		}
+	}
+
+	for i, q := range c.measure(queues, nil) {
+		*counts[i] = q.Count(statuspb.Ready) + q.Count(statuspb.Unacked) + q.Count(statuspb.Delayed)
+		if q.Stats == nil {
+			*counts[i] = -1
+		}
+	}
 }
 
 // canSeeShovel reports whether the user may see a shovel of a visible virtual host. Visibility is restricted because a

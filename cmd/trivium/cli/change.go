@@ -103,8 +103,14 @@ func (a *app) runChange(cmd *cobra.Command, c *client, args []string, run func(*
 	// The count is read again, because the answer may have taken long.
 	discarded := ""
 	if declared.count != nil && declared.done != "" {
-		onlyDiscards := cmd.Name() == "purge" || cmd.Name() == "delete-settled"
-		if l, err := a.count(c, declared.count, args[0]); err == nil && (l != loss{} || onlyDiscards) {
+		isShovel := commandPath(cmd) == "shovel delete"
+		alwaysCounts := cmd.Name() == "purge" || cmd.Name() == "delete-settled" || isShovel
+		switch l, err := a.count(c, declared.count, args[0]); {
+		case errors.Is(err, errRemoteBacklog):
+			discarded = ", leaving an unknown backlog at the other broker"
+		case err != nil && isShovel:
+			discarded = ", discarding an unknown number of messages"
+		case err == nil && (l != loss{} || alwaysCounts):
 			discarded = ", discarding " + l.String()
 		}
 	}

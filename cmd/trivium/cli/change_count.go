@@ -8,12 +8,16 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // countTimeout limits how long counting delays a change.
 const countTimeout = 5 * time.Second
 
-var errNoCount = errors.New("a leader did not answer")
+var (
+	errNoCount       = errors.New("a leader did not answer")
+	errRemoteBacklog = errors.New("the backlog at the other broker is unknown")
+)
 
 // loss is what a change discards: messages, and further records that could still be replayed.
 type loss struct{ messages, history int64 }
@@ -73,12 +77,26 @@ var (
 	countGroup = countFields(api.GetGroup.Call, func(row json.RawMessage) bool {
 		return rawField(row, "kind") == "kafka"
 	}, "lag")
-
-	// Only a shovel from an exchange or an MQTT filter has a backlog of its own.
-	countShovel = countFields(api.GetShovel.Call, func(row json.RawMessage) bool {
-		return rawField(row, "src_exchange") == nil && rawField(row, "src_protocol") != "mqtt"
-	}, "lag")
 )
+
+// collects reports whether a shovel has a backlog of its own, because its source is an exchange or an MQTT filter.
+func collects(s *api.Shovel) bool { return s.SourceExchange != nil || s.SourceProtocol == shovel.MQTT }
+
+func countShovel(c *client, at api.ObjectPath) (loss, error) {
+	var s api.Shovel
+	if err := c.do(api.GetShovel.Call(at), &s); err != nil || !collects(&s) {
+		return loss{}, err
+	}
+
+	switch backlog := cmp.Or(s.Collected, s.Lag); {
+	case backlog == nil:
+		return loss{}, errRemoteBacklog
+	case *backlog < 0:
+		return loss{}, errNoCount
+	default:
+		return loss{messages: *backlog}, nil
+	}
+}
 
 func countQueue(c *client, at api.ObjectPath) (loss, error) {
 	var preview api.QueueDeletion

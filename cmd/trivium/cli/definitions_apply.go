@@ -107,10 +107,11 @@ func (a *app) applyCommand() *cobra.Command {
 
 	cmd.Long = cmd.Short + `.
 The command shows its plan, and changes nothing if one change cannot be made in place, such as a queue's type.
-It asks before changes that can discard messages, change rights or lift a restriction. It never deletes a queue
-or a topic. It exits with 1 if --prune spares a difference. After an interruption, run it again.`
+It asks before changes that can discard messages, change rights or lift a restriction. It never deletes a queue,
+a topic, a shovel or a route; with --prune, an unlisted shovel or route is a spared difference.
+It exits with 1 if --prune spares a difference. After an interruption, run it again.`
 	cmd.Example = "  trivium definitions apply broker.yaml --prune users,rights,policies,bindings --yes"
-	cmd.Flags().StringSliceVar(&prune, "prune", nil, "delete these "+pruneUsage)
+	cmd.Flags().StringSliceVar(&prune, "prune", nil, "delete these "+pruneUsage+"; routes and shovels are only reported")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the changes that have a risk")
 	return cmd
 }
@@ -124,7 +125,7 @@ func (a *app) applyPlan(c *client, req api.DiffRequest, plan *definitions.Compar
 			return err
 		}
 		result = fmt.Sprintf("applied (changes: %d)", len(applied.Changes))
-		if countSpared(&applied) > countSpared(plan) { // such as a shovel that has got a backlog since
+		if countSpared(&applied) > countSpared(plan) { // such as a shovel that was created since
 			printUnlisted(applied.Unlisted, true)
 		}
 		plan = &applied

@@ -408,7 +408,7 @@ func pulled(q *sourceQueue, s *api.Shovel) queueState {
 		return queueState{
 			text: "paused: " + s.Reason,
 			left: *cmp.Or(s.Lag, &q.Messages),
-			done: strings.Contains(s.Reason, "length limit"),
+			done: s.TargetFull,
 		}
 	case s.State != "running" || s.Lag == nil:
 		return queueState{text: "pulling", left: q.Messages}

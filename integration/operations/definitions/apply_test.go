@@ -143,9 +143,9 @@ func TestShovelsOwnQueueIsNoPartOfAFile(t *testing.T) {
 	n.trivium("shovel stop copy")
 	publish(t, n.channel("/"), "amq.topic", "new", 2)
 	n.run(1, "diff "+pruneAll, empty, "`trivium shovel delete copy`")
-	n.run(1, "apply --yes "+pruneAll, empty, "spared: shovel 'copy' in tenant '/': it has a backlog")
-	n.trivium("queue purge shovel.copy")
-	n.run(0, "apply --yes "+pruneAll, empty, "delete shovel 'copy'")
+	n.run(1, "apply --yes "+pruneAll, empty, "spared: shovel 'copy' in tenant '/': it can have a backlog")
+	n.trivium("shovel delete copy", "discarding 2 messages")
+	n.run(0, "diff "+pruneAll, empty)
 
 	if got := n.export(); got != empty {
 		t.Errorf("export:\ngot  %s\nwant %s", got, empty)
@@ -174,13 +174,13 @@ parameters:
 	publish(t, n.channel("/"), "", "unlisted", 3)
 
 	out := n.run(1, "apply --yes "+pruneAll, "queues: [{name: kept, vhost: /}]",
-		"`trivium user delete operator`", "`trivium role delete everywhere`", "`trivium shovel delete behind`", "spared: 3)",
-		"delete user 'gone'", "delete role 'local'", "delete shovel 'idle'",
+		"`trivium user delete operator`", "`trivium role delete everywhere`", "`trivium shovel delete behind`", "spared: 4)",
+		"delete user 'gone'", "delete role 'local'", "`trivium shovel delete idle`",
 		"delete binding 'amq.fanout", "delete permission 'shared' in tenant '/'",
 		"spared: queue 'unlisted'", "spared: topic 'history'", "spared: binding 'amq.direct", "spared: permission 'guest'",
 		"spared: user 'visitor': the node's configuration", "spared: user 'shared': it has rights in tenant 'other'",
 		"spared: user 'theirs'", "spared: user 'operator'", "spared: role 'everywhere'",
-		"spared: shovel 'behind' in tenant '/': it has a backlog (messages: 3)", "spared: shovel 'migrate.q'")
+		"spared: shovel 'behind' in tenant '/': it can have a backlog", "spared: shovel 'migrate.q'")
 
 	if strings.Contains(out, "in tenant 'other'\n") {
 		t.Errorf("plan: got %s, want no change in the other tenant", out)

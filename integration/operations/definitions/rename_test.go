@@ -3,10 +3,7 @@ package definitions
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -36,6 +33,17 @@ func publishNumbers(ctx context.Context, ch *amqp.Channel) (count int) {
 	return count
 }
 
+// awaitMoved waits until a shovel has moved the messages that it has now.
+func awaitMoved(n node, name string) {
+	type status struct{ Forwarded, Lag int }
+	describe := func() status { return harness.Get[status](n.t, n.API(), "shovels/vhost/%2F/"+name) }
+	first := describe()
+	wait.For(n.t, "the backlog of "+name, func() bool {
+		now := describe()
+		return now.Lag == 0 || now.Forwarded > first.Forwarded+first.Lag
+	})
+}
+
 func TestRenamingABusyShovelLosesNothing(t *testing.T) {
 	slow.Skip(t)
 	for _, source := range []string{"local", "remote"} {
@@ -57,7 +65,10 @@ func TestRenamingABusyShovelLosesNothing(t *testing.T) {
 			harness.Must(t, err)
 
 			for i := 1; i <= 4; i++ { // every second one has a new owner
-				n.run(0, "apply --yes "+pruneAll, fmt.Sprintf(shovelFile, i, i/2, uri), "delete shovel")
+				remove := fmt.Sprint("shovel delete s", i-1)
+				n.run(1, "apply --yes --prune shovels", fmt.Sprintf(shovelFile, i, i/2, uri), "the same source", "`trivium "+remove+"`")
+				awaitMoved(n, fmt.Sprint("s", i-1))
+				n.trivium(remove)
 			}
 			stop()
 
@@ -72,44 +83,27 @@ func TestRenamingABusyShovelLosesNothing(t *testing.T) {
 	}
 }
 
-// mqttShovelFile takes the address of a broker, the version of MQTT, and the URL of a web service.
+// mqttShovelFile takes the address of a broker and the version of MQTT.
 const mqttShovelFile = `
+queues: [{vhost: /, name: out}]
 parameters:
-- {vhost: /, component: shovel, name: s, value: {src-uri: "mqtt://%s?version=%s", src-topic: t, dest-uri: "%s"}}`
+- {vhost: /, component: shovel, name: s, value: {src-uri: "mqtt://%s?version=%s", src-topic: t, dest-queue: out}}`
 
-func TestPruningSparesAShovelUntilItsMQTTSessionIsEmpty(t *testing.T) {
+func TestBacklogAtAnotherMQTTBrokerIsUnknown(t *testing.T) {
 	slow.Skip(t)
-	const (
-		count     = 100
-		emptyFile = "vhosts: [{name: /}]"
-	)
-
 	for _, version := range []string{"5", "3.1.1"} {
 		t.Run(version, func(t *testing.T) {
 			n := start(t)
-			awaitNoLag := func() {
-				wait.For(t, "a lag of 0", func() bool { return strings.Contains(n.API().Must(t, "GET", "shovels", nil), `"lag":0`) })
+			shovels := func() string { return n.API().Must(t, "GET", "shovels", nil) }
+			n.run(0, "apply --yes", fmt.Sprintf(mqttShovelFile, n.MQTT, version))
+			wait.For(t, "a running shovel", func() bool { return strings.Contains(shovels(), `"state":"running"`) })
+
+			n.run(1, "apply --yes --prune shovels", "vhosts: [{name: /}]", "`trivium shovel delete s`")
+
+			if got := shovels(); !strings.Contains(got, `"lag":null`) {
+				t.Errorf("idle shovel: got %s, want an unknown lag", got)
 			}
-
-			var requests atomic.Int64
-			held, release := context.WithCancel(t.Context())
-			defer release()
-			service := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-				requests.Add(1)
-				<-held.Done()
-			}))
-			t.Cleanup(service.Close)
-
-			n.run(0, "apply --yes", fmt.Sprintf(mqttShovelFile, n.MQTT, version, service.URL))
-			awaitNoLag()
-			publish(t, n.channel("/"), "amq.topic", "t", count)
-			wait.For(t, "the first request", func() bool { return requests.Load() > 0 })
-			n.run(1, "apply --yes --prune shovels", emptyFile, "backlog")
-
-			release()
-			wait.For(t, "a request for each message", func() bool { return requests.Load() >= count })
-			awaitNoLag()
-			n.run(0, "apply --yes --prune shovels", emptyFile, "its session stays at the other broker")
+			n.trivium("shovel delete s", "an unknown backlog at the other broker")
 		})
 	}
 }

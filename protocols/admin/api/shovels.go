@@ -212,6 +212,12 @@ type Shovel struct {
 	Lag       *int64       `json:"lag"` // messages that wait at the source; null if unknown
 	Created   string       `json:"timestamp"`
 
+	// TargetFull is set if the shovel is blocked until a target queue is below its length limit.
+	TargetFull bool `json:"target_full,omitempty"`
+	// Collected counts the messages in the shovel's own queue, which its deletion discards, or is -1 if that is unknown.
+	// It is absent unless the source is an exchange or an MQTT filter of this cluster.
+	Collected *int64 `json:"collected,omitempty"`
+
 	Unroutable      uint64 `json:"unroutable"`
 	DeadLettered    uint64 `json:"dead_lettered"`
 	Filtered        uint64 `json:"filtered"`                    // copies that did not match the filter

@@ -223,7 +223,7 @@ parameters:
 - {vhost: /, component: shovel, name: VERSION, user: USER,
    value: {src-uri: "amqp://", src-queue: q, dest-uri: "amqp://", dest-queue: out}}`
 
-func TestReplacementExistsFirstAndNothingPrunedGetsNewRights(t *testing.T) {
+func TestReplacementExistsFirstAndNoPrunedBindingGetsNewRights(t *testing.T) {
 	for _, nextUser := range []string{"ann", "bob"} {
 		b := openCluster(t)
 		applyText(t, b, strings.NewReplacer("USER", "ann", "VERSION", "v1").Replace(ownedObjects))
@@ -248,16 +248,41 @@ func TestReplacementExistsFirstAndNothingPrunedGetsNewRights(t *testing.T) {
 				if r := g.Route; r != nil {
 					rights := dir.OwnerRights(r.Owner, "/", "")
 					hasRoute = hasRoute || rights != nil || r.Name == "v2"
-					check("each route is restricted", !rights.MQTT(kernel.Write, r.Name+"/keys").Allowed)
+					check("the new route is restricted", r.Name != "v2" || !rights.MQTT(kernel.Write, r.Name+"/keys").Allowed)
 				}
 			})
 			check("a binding and a route exist", hasBinding && hasRoute)
 
 			_, hasOldShovel := state.Value(topology.ShovelKey("/", "v1"))
-			check("the old shovel is restricted", !hasOldShovel || !dir.Rights("ann", "/", "").MayReceive("v1/keys"))
+			check("the old shovel stays", hasOldShovel)
 
 			l, _ := state.ExchangeLog("/", "amq.direct")
 			check("the log stores", dir.OwnerRights(l.Owner, "/", "").ExchangeLog(l.Exchange, l.Topic).Allowed)
+		}
+	}
+}
+
+func TestPlanWarnsOfUnlistedShovelsAndRoutes(t *testing.T) {
+	const sameSource, otherRights = "has the same source as", "the rights of its owner 'ann' change"
+	b := openCluster(t)
+	first := strings.NewReplacer("USER", "ann", "VERSION", "v1").Replace(ownedObjects)
+	applyText(t, b, first)
+	renamed := strings.ReplaceAll(first, "name: v1", "name: v2")
+	without, _, _ := strings.Cut(first, "routes:")
+
+	for _, c := range []struct {
+		file                    string
+		sameSource, otherRights int
+	}{
+		{renamed, 2, 0},
+		{without, 0, 0},
+		{strings.ReplaceAll(without, "v1/keys", "v2/keys"), 0, 2},
+		{strings.ReplaceAll(first, "v1/keys", "v2/keys"), 0, 0},
+	} {
+		got := jsonText(compareText(t, b, c.file).Warnings)
+
+		if strings.Count(got, sameSource) != c.sameSource || strings.Count(got, otherRights) != c.otherRights {
+			t.Errorf("warnings: got %s, want %d of a source and %d of rights; the file is %s", got, c.sameSource, c.otherRights, c.file)
 		}
 	}
 }

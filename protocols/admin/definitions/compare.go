@@ -131,11 +131,12 @@ func Compare(ctx context.Context, b *Cluster, f *File, options Options) (*Change
 	c.file.readFile(f)
 	c.readCluster()
 	c.findChanges(ctx)
-	c.findUnlisted(ctx, f)
+	c.findUnlisted(f)
 	c.sortChanges()
 	if !options.KeepOmitted {
 		c.plan = c.check(f)
 		c.preview(ctx, c.plan)
+		c.warnOfUnlistedTransfers()
 	}
 
 	c.Confirmation = c.confirmation()
@@ -247,16 +248,13 @@ func (c *Changes) check(f *File) *Plan {
 	defer w.close()
 
 	final := draft{File: File{Globals: f.Globals}}
-	var deletedShovels []objectKey
 	for i := range c.Changes {
 		change := &c.Changes[i]
-		switch {
-		case change.Action == Create:
+		switch change.Action {
+		case Create:
 			change.Impossible = c.obstacleToCreation(change.want)
-		case change.Action == Update:
+		case Update:
 			change.Impossible = c.obstacleToUpdate(change)
-		case change.id.kind == shovelKind:
-			deletedShovels = append(deletedShovels, objectKey{change.VHost, change.Name})
 		}
 
 		if l := c.logs[change.id]; l != nil && l.stored != nil {
@@ -270,7 +268,7 @@ func (c *Changes) check(f *File) *Plan {
 	}
 
 	plan := newPlan(c.b, &final, true)
-	plan.checkClientIDs(deletedShovels...)
+	plan.checkClientIDs()
 	for _, problem := range plan.problems {
 		c.file.report(true, problem)
 	}

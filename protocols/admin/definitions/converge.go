@@ -3,7 +3,6 @@ package definitions
 import (
 	"context"
 	"reflect"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -17,7 +16,7 @@ import (
 //  2. Change the roles, the existing users and their rights in one commit; see planAccess.
 //  3. Create and update the other objects. All policies of a tenant, including the pruned ones, change in one commit
 //     after the targets of dead letters. The settings of a log change before that commit, unless they rely on a new policy.
-//  4. Delete the pruned shovels, routes and bindings, whose replacements now exist.
+//  4. Delete the pruned bindings, whose replacements now exist.
 //  5. Create the remaining users in batches.
 //
 // If step 2 changes the rights of an object that the file replaces, it moves into step 3; see replacement.
@@ -80,7 +79,8 @@ func (c *Changes) Apply(ctx context.Context, by Importer) error {
 	c.writeLogs(ctx, w, true)
 	p.applyObjects(ctx, w, declareRest)
 	c.writeLogs(ctx, w, false)
-	c.delete(ctx, w, func(o *object) bool { return !c.replacement.predecessors[o] })
+	c.deleteBindings(ctx, w, func(o *object) bool { return !c.replacement.predecessors[o] })
+	c.awaitNewShovels(ctx, w) // the operator may delete the old ones next
 
 	for _, batch := range c.access[1:] {
 		batch.write(ctx, w, c.b)
@@ -102,46 +102,22 @@ func (c *Changes) writeLogs(ctx context.Context, w *writer, onlyEarly bool) {
 	})
 }
 
-// delete deletes those of the pruned shovels, routes and bindings that selects accepts.
-func (c *Changes) delete(ctx context.Context, w *writer, selects func(*object) bool) {
-	isOldShovel := func(v Change) bool { return v.Action == Delete && v.id.kind == shovelKind && selects(v.have) }
-	if w.err == nil && len(c.plan.shovels) > 0 && slices.ContainsFunc(c.Changes, isOldShovel) {
-		c.awaitNewShovels(ctx)
-	}
-
-	for _, k := range []*kind{shovelKind, routeKind, bindingKind} {
-		for _, change := range c.Changes {
-			if change.Action == Delete && change.id.kind == k && selects(change.have) {
-				w.commit(ctx, k.name, change.Name, func() error { return c.deleteObject(ctx, w, change.have) })
-			}
+// deleteBindings deletes those of the pruned bindings that selects accepts.
+func (c *Changes) deleteBindings(ctx context.Context, w *writer, selects func(*object) bool) {
+	for _, change := range c.Changes {
+		if change.Action != Delete || change.id.kind != bindingKind || !selects(change.have) {
+			continue
 		}
-	}
-}
 
-func (c *Changes) deleteObject(ctx context.Context, w *writer, o *object) error {
-	backlog := c.backlogOf(ctx, o, deleteWait)
-	mayDiscard := backlog < 0 && c.remoteSourceOf(o) == nil
-	if backlog > 0 || mayDiscard { // a replacement has only the later messages
-		return kernel.NewError(kernel.CodePrecondition, "not deleted, because %s; apply the file again", describeBacklog(backlog))
+		w.commit(ctx, bindingKind.name, change.Name, func() error {
+			// The connection writes the audit entry.
+			err := w.withConn(change.VHost, func(conn *broker.Conn) error { return c.unbind(ctx, conn, change.have) })
+			if kernel.CodeOf(err) == kernel.CodeNotFound {
+				return nil
+			}
+			return err
+		})
 	}
-
-	var action string
-	var err error
-	switch o.kind {
-	case shovelKind:
-		action, err = "shovel.delete", c.b.Shovels.Delete(ctx, o.vhost, o.name)
-	case routeKind:
-		action, err = "route.delete", w.withConn(o.vhost, func(conn *broker.Conn) error { return conn.DeleteRoute(o.name) })
-	case bindingKind: // the connection writes the audit entry
-		err = w.withConn(o.vhost, func(conn *broker.Conn) error { return c.unbind(ctx, conn, o) })
-	}
-
-	if err == nil && action != "" {
-		w.record(action, fields{"tenant": o.vhost, "name": o.name})
-	} else if kernel.CodeOf(err) == kernel.CodeNotFound {
-		return nil
-	}
-	return err
 }
 
 // unbind deletes the stored bindings that an object describes. Their arguments may have types that JSON lacks.

@@ -1,12 +1,10 @@
 package definitions
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
@@ -14,7 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
-// PruneKinds are the values of Options.Prune. Rights are permissions, topic permissions, MQTT rules and ACLs.
+// PruneKinds are the values of Options.Prune. Rights are permissions, topic permissions, MQTT rules and ACLs. Routes
+// and shovels are never deleted, but count as differences.
 var PruneKinds = []string{"users", "roles", "rights", "policies", "routes", "shovels", "bindings"}
 
 // MigrationPrefix begins the names of the shovels that migrate from RabbitMQ.
@@ -70,7 +69,7 @@ func checkPrune(words []string, tenant string) error {
 // findUnlisted turns the objects that only the cluster has into deletions, or lists them. If the file omits a whole
 // section, the objects of that section are considered only if their kind is pruned. Queues and topics are also listed
 // if any other kind is pruned.
-func (c *Changes) findUnlisted(ctx context.Context, f *File) {
+func (c *Changes) findUnlisted(f *File) {
 	p := newPruner(c)
 	last := map[*kind]int{} // the index in c.Unlisted
 	listed := map[*kind]int{}
@@ -94,7 +93,7 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 			continue
 		}
 
-		switch spared, counts := p.whySpared(ctx, o); {
+		switch spared, counts := p.whySpared(o); {
 		case spared != "" && counts && isPruned:
 			list(o.objectID, Unlisted{Spared: spared, Command: kernel.Command(o.vhost, []string{o.kind.name, "delete"}, o.name)})
 		case spared != "":
@@ -110,7 +109,7 @@ func (c *Changes) findUnlisted(ctx context.Context, f *File) {
 		for _, spec := range c.b.Shovels.List(tenant) {
 			isInNoExport := spec.Parameters == nil && spec.Result == nil
 			if isInNoExport && slices.Contains(c.options.Prune, shovelKind.prune) {
-				list(objectID{shovelKind, tenant, spec.Name}, Unlisted{Spared: whyNeverPruned(spec)})
+				list(objectID{shovelKind, tenant, spec.Name}, Unlisted{Spared: whyNoDifference(spec)})
 			}
 		}
 	}
@@ -127,7 +126,6 @@ type pruner struct {
 	holders map[string][]string // by role: the users who will have it
 
 	shovelQueues map[objectKey]bool
-	wait         time.Duration // for the next backlog
 }
 
 func newPruner(c *Changes) *pruner {
@@ -138,7 +136,6 @@ func newPruner(c *Changes) *pruner {
 		needed:          map[string]string{},
 		holders:         map[string][]string{},
 		shovelQueues:    shovelQueues(c.b),
-		wait:            compareWait,
 	}
 	for _, name := range tenantNames(c.b) {
 		if !c.tenants[name] {
@@ -210,13 +207,14 @@ func (p *pruner) isDefinition(o *object) bool {
 }
 
 const (
-	sparedForCaller = "it gives you your access"
-	sparedForConfig = "the node's configuration names it"
+	sparedForBacklog = "it can have a backlog"
+	sparedForCaller  = "it gives you your access"
+	sparedForConfig  = "the node's configuration names it"
 )
 
 // whySpared returns why an object that only the cluster has is not deleted, or "". counts says that the object is a
 // difference if its kind is pruned.
-func (p *pruner) whySpared(ctx context.Context, o *object) (reason string, counts bool) {
+func (p *pruner) whySpared(o *object) (reason string, counts bool) {
 	switch v := o.value.(type) {
 	case *queueEntry, *Topic:
 		return "it can hold messages", false
@@ -234,12 +232,12 @@ func (p *pruner) whySpared(ctx context.Context, o *object) (reason string, count
 			return "its destination is not in the file", false
 		}
 	case *Route:
-		return p.whyBehind(ctx, o), true
+		return sparedForBacklog, true
 	case *parameterEntry:
-		if spec, ok := p.b.Shovels.Get(o.vhost, o.name); ok && whyNeverPruned(spec) != "" {
-			return whyNeverPruned(spec), false
+		if spec, ok := p.b.Shovels.Get(o.vhost, o.name); ok && whyNoDifference(spec) != "" {
+			return whyNoDifference(spec), false
 		}
-		return p.whyBehind(ctx, o), true
+		return sparedForBacklog, true
 	}
 
 	switch isRight := o.kind.prune == "rights"; {
@@ -325,8 +323,8 @@ func (p *pruner) whyOutOfScope(tenants, tags, roles []string) (reason string, in
 	return reason, inside
 }
 
-// whyNeverPruned returns why a shovel is not the file's to delete, or "".
-func whyNeverPruned(spec *shovel.Spec) string {
+// whyNoDifference returns why a shovel that a file lacks is no difference, or "".
+func whyNoDifference(spec *shovel.Spec) string {
 	switch {
 	case spec.Migration != nil || strings.HasPrefix(spec.Name, MigrationPrefix):
 		return "it belongs to a migration"
@@ -334,18 +332,4 @@ func whyNeverPruned(spec *shovel.Spec) string {
 		return "it is a move"
 	}
 	return ""
-}
-
-// whyBehind describes the backlog of a shovel or route, or returns "".
-func (p *pruner) whyBehind(ctx context.Context, o *object) string {
-	if !slices.Contains(p.options.Prune, o.kind.prune) {
-		return describeBacklog(p.backlogOf(ctx, o, 0))
-	}
-
-	begin := time.Now()
-	backlog := p.backlogOf(ctx, o, p.wait)
-	if time.Since(begin) >= p.wait {
-		p.wait /= 2 // many blocked objects must not add up to a long wait
-	}
-	return describeBacklog(backlog)
 }

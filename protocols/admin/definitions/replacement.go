@@ -15,11 +15,11 @@ import (
 
 // replacement orders the changes of objects around the commit that changes their owners' rights.
 //
-// Objects normally follow that commit, so that they start with their final rights. But the commit would stop a pruned
-// object before its replacement exists, or let it move messages that it never could. Such a pruned object is a
-// predecessor. If there is one, the order is:
+// Objects normally follow that commit, so that they start with their final rights. But the commit would stop an unlisted
+// object before its replacement exists, or let a pruned binding route messages that it never could. Such a pruned binding
+// is a predecessor. If there is one, or such an unlisted shovel or route, the order is:
 //
-//  1. Write the objects that the commit does not affect, and those that may replace a predecessor. A new route or shovel
+//  1. Write the objects that the commit does not affect, and those that may replace another. A new route or shovel
 //     gets an owner without rights, so it only keeps its position or collects.
 //  2. Delete the predecessors.
 //  3. Commit the rights. Routes and exchange logs lose what their owners may not move, so they change in that commit too.
@@ -62,26 +62,23 @@ func newReplacement(c *Changes, after *access.Directory) *replacement {
 			r.examine(&change)
 		}
 	}
-	r.findUnlistedShovels()
+	r.examineUnlisted()
 	return r
 }
 
-// findUnlistedShovels lets new shovels also replace those that the commit may stop although they are not deleted. Pruning
-// spares a busy shovel for its backlog.
-func (r *replacement) findUnlistedShovels() {
-	hasNew := map[string]bool{} // by tenant
-	for _, s := range r.plan.shovels {
-		if r.creates(objectID{shovelKind, s.vhost, s.object.Name}) {
-			hasNew[s.vhost] = true
+// examineUnlisted lets new shovels and routes precede the commit if it may stop an unlisted one of their kind and tenant.
+func (r *replacement) examineUnlisted() {
+	hasNew := map[objectID]bool{} // by kind and tenant
+	for _, change := range r.Changes.Changes {
+		if change.Action == Create {
+			hasNew[objectID{kind: change.id.kind, vhost: change.VHost}] = true
 		}
 	}
 
-	for tenant := range hasNew {
-		for _, old := range r.b.Shovels.List(tenant) {
-			if r.file.byID[objectID{shovelKind, tenant, old.Name}] == nil && !old.IsMove() && r.affects(old.Owner.User()) {
-				r.isNeeded = true
-				r.replaced[objectID{kind: shovelKind, vhost: tenant}] = true
-			}
+	for _, old := range r.unlistedTransfers() {
+		if id := (objectID{kind: old.kind, vhost: old.vhost}); hasNew[id] && r.affects(old.text("user")) {
+			r.isNeeded = true
+			r.replaced[id] = true
 		}
 	}
 }
@@ -164,7 +161,8 @@ func (r *replacement) declare(ctx context.Context, w *writer, d *declarations) {
 
 	r.plan.declare(ctx, w, d)
 	r.prepare(ctx, w, &late)
-	r.delete(ctx, w, func(o *object) bool { return r.predecessors[o] })
+	r.awaitNewShovels(ctx, w)
+	r.deleteBindings(ctx, w, func(o *object) bool { return r.predecessors[o] })
 	r.access[0].Objects = late.updateTransfers
 	r.access[0].write(ctx, w, r.b)
 	r.plan.declare(ctx, w, &late)

@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
-	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // DiscardingKeys are the policy keys with which a queue or topic discards messages.
@@ -40,8 +39,6 @@ var deletionRisks = map[*kind]string{
 	permissionKind:      takesRights,
 	topicPermissionKind: "it lifts a restriction",
 	bindingKind:         "messages that only this binding routes are then discarded",
-	routeKind:           "its target gets no further messages",
-	shovelKind:          "its target gets no further messages",
 }
 
 // riskOf returns why a change needs a confirmation, or "". Whether a pattern allows less than another cannot be
@@ -59,7 +56,7 @@ func (c *Changes) riskOf(change *Change, planned *match.Planned) string {
 	case change.Action == Create:
 		return c.riskOfCreation(change.want, planned)
 	case change.Action == Delete:
-		return c.riskOfDeletion(change.have)
+		return cmp.Or(deletionRisks[k], changesRights)
 	}
 
 	var risks []string
@@ -69,14 +66,6 @@ func (c *Changes) riskOf(change *Change, planned *match.Planned) string {
 		}
 	}
 	return strings.Join(risks, "; ")
-}
-
-func (c *Changes) riskOfDeletion(o *object) string {
-	risk := cmp.Or(deletionRisks[o.kind], changesRights)
-	if source := c.remoteSourceOf(o); source != nil && source.Protocol == shovel.MQTT {
-		risk += "; its session stays at the other broker, with any backlog, which MQTT does not report"
-	}
-	return risk
 }
 
 func (c *Changes) riskOfCreation(o *object, planned *match.Planned) string {

@@ -391,12 +391,9 @@ func (p *Plan) addShovel(v *parameterEntry) error {
 	return nil
 }
 
-// checkClientIDs refuses the shovels that would share an MQTT session in the final state, which lacks the deleted shovels.
-func (p *Plan) checkClientIDs(deleted ...objectKey) {
+// checkClientIDs refuses the shovels that would share an MQTT session in the final state.
+func (p *Plan) checkClientIDs() {
 	replaced := map[objectKey]bool{}
-	for _, key := range deleted {
-		replaced[key] = true
-	}
 	for _, s := range p.shovels {
 		replaced[objectKey{s.vhost, s.object.Name}] = true
 	}

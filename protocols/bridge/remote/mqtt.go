@@ -221,7 +221,6 @@ type mqttSource struct {
 	mqttConn
 	filter string
 	buffer *prefetch
-	lag    *mqttLag
 	acked  time.Time // of the latest acknowledgement
 }
 
@@ -229,7 +228,6 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 	s := &mqttSource{
 		filter: spec.Source.Topic,
 		buffer: newPrefetch(spec.PrefetchCount()),
-		lag:    newMQTTLag(spec.PrefetchCount()),
 	}
 	config := paho.ClientConfig{
 		EnableManualAcknowledgment: true,
@@ -295,7 +293,6 @@ func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 		publication.Properties = []byte{0}
 		m.View, _ = viewOfMQTT(&publication)
 	}
-	s.lag.arrive()
 	s.buffer.add(m, len(p.Payload)+len(properties))
 	return true, nil
 }
@@ -316,7 +313,6 @@ func (s *mqttSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 // Settle implements shovel.Source.
 func (s *mqttSource) Settle(_ context.Context, batch []*shovel.Message) error {
 	s.acked = time.Now()
-	s.lag.settle(len(batch))
 	for _, m := range batch {
 		if err := s.client.Ack(m.Receipt.(*paho.Publish)); err != nil {
 			return err
@@ -325,8 +321,8 @@ func (s *mqttSource) Settle(_ context.Context, batch []*shovel.Message) error {
 	return nil
 }
 
-// Lag implements shovel.Source. It is an estimate; see mqttLag.
-func (s *mqttSource) Lag(context.Context) (int64, error) { return s.lag.estimate(), nil }
+// Lag implements shovel.Source. MQTT does not tell how many messages wait.
+func (*mqttSource) Lag(context.Context) (int64, error) { return -1, nil }
 
 // Close implements shovel.Source.
 func (s *mqttSource) Close() {

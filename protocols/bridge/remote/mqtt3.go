@@ -155,7 +155,6 @@ type mqtt3Source struct {
 	mqtt3Conn
 	filter     string
 	buffer     *prefetch
-	lag        *mqttLag
 	subscribed chan struct{}
 }
 
@@ -163,7 +162,6 @@ func openMQTT3Source(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 	s := &mqtt3Source{
 		filter:     spec.Source.Topic,
 		buffer:     newPrefetch(spec.PrefetchCount()),
-		lag:        newMQTTLag(spec.PrefetchCount()),
 		subscribed: make(chan struct{}, 1),
 	}
 	err := s.dial(ctx, u, levelBridge, clientName(spec, "In"), s.buffer)
@@ -230,7 +228,6 @@ func (s *mqtt3Source) handle(p packets.ControlPacket) error {
 			Payload:    p.Payload,
 			Properties: []byte{0},
 		})
-		s.lag.arrive()
 		s.buffer.add(m, 0)
 	}
 	return nil
@@ -244,7 +241,6 @@ func (s *mqtt3Source) Receive(ctx context.Context) ([]*shovel.Message, error) {
 // Settle implements shovel.Source.
 func (s *mqtt3Source) Settle(ctx context.Context, batch []*shovel.Message) error {
 	defer context.AfterFunc(ctx, func() { _ = s.socket.Close() })()
-	s.lag.settle(len(batch))
 
 	var acks []packets.ControlPacket
 	for _, m := range batch {
@@ -258,8 +254,8 @@ func (s *mqtt3Source) Settle(ctx context.Context, batch []*shovel.Message) error
 	return s.write(acks...)
 }
 
-// Lag implements shovel.Source. It is an estimate; see mqttLag.
-func (s *mqtt3Source) Lag(context.Context) (int64, error) { return s.lag.estimate(), nil }
+// Lag implements shovel.Source. MQTT does not tell how many messages wait.
+func (*mqtt3Source) Lag(context.Context) (int64, error) { return -1, nil }
 
 // Close implements shovel.Source.
 func (s *mqtt3Source) Close() {

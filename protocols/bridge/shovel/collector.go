@@ -13,9 +13,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
-// collectsHere reports whether a source is an exchange or an MQTT filter of this cluster. Its shovel collects the
+// CollectsHere reports whether a source is an exchange or an MQTT filter of this cluster. Its shovel collects the
 // messages in one queue for its whole life; see kernel.Collector.
-func (e *Endpoint) collectsHere() bool { return e.collects() && !e.Remote() }
+func (e *Endpoint) CollectsHere() bool { return e.collects() && !e.Remote() }
 
 // CollectsRemotely reports whether a source is an exchange or an MQTT filter of another broker.
 func (e *Endpoint) CollectsRemotely() bool { return e.collects() && e.Remote() }
@@ -64,7 +64,7 @@ func (s *Service) Reserve(ctx context.Context, spec Spec) error {
 	if ok && stored.Source.CollectsRemotely() && !stored.Stopped {
 		s.subscribeRemotely(ctx, stored)
 	}
-	if !ok || !stored.Source.collectsHere() {
+	if !ok || !stored.Source.CollectsHere() {
 		return nil
 	}
 	stored.Owner = kernel.Unrestricted // restrictedReader applies the rights of the final owner
@@ -77,7 +77,7 @@ func (s *Service) Reserve(ctx context.Context, spec Spec) error {
 // subscribeRemotely creates a new shovel's queue or session at the remote broker, so that a rename misses no messages.
 // It does nothing unless an existing shovel has the same source.
 func (s *Service) subscribeRemotely(ctx context.Context, spec *Spec) {
-	isPredecessor := func(old *Spec) bool { return old.Name != spec.Name && old.Source.identity() == spec.Source.identity() }
+	isPredecessor := func(old *Spec) bool { return old.Name != spec.Name && old.Source.Identity() == spec.Source.Identity() }
 	if !slices.ContainsFunc(s.List(spec.Tenant), isPredecessor) {
 		return
 	}
@@ -156,7 +156,7 @@ func restoreTopic(m *Message) {
 // restrictedReader returns the client of a shovel whose queue may hold messages that its owner may not read, or nil.
 func (s *Service) restrictedReader(spec *Spec) (*topology.Client, error) {
 	topic, g := findSource(s.cfg.View.State(), spec)
-	if g == nil || !spec.Source.collectsHere() {
+	if g == nil || !spec.Source.CollectsHere() {
 		return nil, nil
 	}
 

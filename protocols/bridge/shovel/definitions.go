@@ -201,7 +201,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 	queueTenant := spec.Tenant
 	_, hasTenant := s.cfg.View.Tenant(spec.Source.Tenant)
-	collects := hasTenant && spec.Source.collectsHere()
+	collects := hasTenant && spec.Source.CollectsHere()
 	if collects {
 		queueTenant = spec.Source.Tenant
 	}
@@ -224,7 +224,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 		// A shovel waits for what it lacks, and its status says why. But an edit must not end a feed for one that fails.
 		err = s.feedQueue(tx.State, next, collect)
-		changesSource := old != nil && old.Source.identity() != next.Source.identity()
+		changesSource := old != nil && old.Source.Identity() != next.Source.Identity()
 		if authorize && changesSource && kernel.CodeOf(err) != kernel.CodeNotFound {
 			return next, err
 		}

@@ -34,7 +34,7 @@ func (e *Endpoint) clientID() string {
 
 // inherit takes over the progress and the remote backlog of the definition that s replaces.
 func (s *Spec) inherit(old *Spec) {
-	if old.Result == nil && old.Source.identity() == s.Source.identity() && old.Until == s.Until && old.Count == s.Count {
+	if old.Result == nil && old.Source.Identity() == s.Source.Identity() && old.Until == s.Until && old.Count == s.Count {
 		s.ID, s.Created = old.ID, old.Created
 	}
 	s.Subscriber = old.SubscriberID()
@@ -56,9 +56,9 @@ func (s *Spec) inherit(old *Spec) {
 // which the shovel collects, or the name of that queue is taken.
 func CheckSource(state *catalog.State, next *Spec) error {
 	e := &next.Source
-	if old, ok := specIn(state, next.Tenant, next.Name); ok && old.Source.collectsHere() {
+	if old, ok := specIn(state, next.Tenant, next.Name); ok && old.Source.CollectsHere() {
 		_, queue := findSource(state, old)
-		keepsQueue := e.collectsHere() && e.Tenant == old.Source.Tenant
+		keepsQueue := e.CollectsHere() && e.Tenant == old.Source.Tenant
 		if !keepsQueue && (old.Result == nil || queue != nil) {
 			return kernel.Errorf(kernel.CodePrecondition, kindShovel, next.Name,
 				"the shovel collects messages in vhost '%s', so its source must stay an exchange or an MQTT filter there; "+
@@ -66,7 +66,7 @@ func CheckSource(state *catalog.State, next *Spec) error {
 		}
 	}
 
-	if !e.collectsHere() {
+	if !e.CollectsHere() {
 		return nil
 	}
 	return topology.CheckCollectorName(state, e.Tenant, ownName(next), next.key())
@@ -116,7 +116,7 @@ func (ids ClientIDs) Add(spec *Spec) error {
 	return nil
 }
 
-// ClientIDsOf returns the client IDs of a tenant's shovels, without the shovels that are about to be replaced or deleted.
+// ClientIDsOf returns the client IDs of a tenant's shovels, without the shovels that are about to be replaced.
 func (s *Service) ClientIDsOf(state *catalog.State, tenant string, isReplaced func(name string) bool) ClientIDs {
 	ids := ClientIDs{}
 	for _, spec := range s.specs(state, topology.ShovelKey(tenant, "")) {

@@ -72,7 +72,7 @@ func (p *pacedSource) Receive(ctx context.Context) ([]*Message, error) {
 	}
 }
 
-// report shows the shovel as blocked while messages wait for room.
+// report shows the shovel as blocked while messages wait for room, or may wait because the lag is unknown.
 func (p *pacedSource) report(full error) error {
 	var lag int64
 	if full != nil && p.waiting {
@@ -86,12 +86,12 @@ func (p *pacedSource) report(full error) error {
 	if full == nil {
 		p.full.Reset()
 	}
-	if lag > 0 {
+	if lag != 0 {
 		p.t.block(full)
 	} else if p.blocked {
 		p.t.resume()
 	}
-	p.blocked = lag > 0
+	p.blocked = lag != 0
 	return nil
 }
 

@@ -108,8 +108,13 @@ func (q boundedQueue) checkSize(size int64) error {
 }
 
 func (q boundedQueue) errFull() error {
-	return kernel.Errorf(kernel.CodeLimit, topology.KindQueue, q.topic.Name,
-		"it is at its length limit; the shovel waits for room")
+	return &kernel.Error{
+		Code:   kernel.CodeLimit,
+		Cause:  kernel.CauseNoRoom,
+		Object: topology.KindQueue,
+		Name:   q.topic.Name,
+		Detail: "it is at its length limit; the shovel waits for room",
+	}
 }
 
 // roomIn asks the leader of a queue how much more it takes.

@@ -112,7 +112,10 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 	_ = t.save(last) // it adds only counts, and fails if the term has ended
 	for finished && ctx.Err() == nil {
 		result := statusOf(counts(t.progress))
-		result.State, result.Lag = Finished, 0
+		result.State = Finished
+		if e := &t.spec.Source; e.Protocol != MQTT || !e.Remote() { // the backlog of a remote session stays unknown
+			result.Lag = 0
+		}
 		err := t.s.finish(context.WithoutCancel(ctx), t.spec, result)
 		if err == nil {
 			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).
@@ -382,7 +385,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 // shovel's headers.
 func (t *shovelTask) Prepare(m *Message) {
 	m.Codec = cmp.Or(m.Codec, record.Codec(m.View.Attributes&record.AttrCodecMask))
-	if t.spec.Source.collectsHere() {
+	if t.spec.Source.CollectsHere() {
 		restoreTopic(m)
 	}
 

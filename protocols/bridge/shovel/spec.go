@@ -438,8 +438,8 @@ func (e *Endpoint) broker() string {
 	return u.Host + "/" + cmp.Or(strings.TrimPrefix(u.Path, "/"), kernel.DefaultTenant)
 }
 
-// identity returns a string that is equal for two sources if a position in one is valid in the other.
-func (e *Endpoint) identity() string {
+// Identity returns a string that is equal for two sources if a position in one is valid in the other.
+func (e *Endpoint) Identity() string {
 	at := e.Tenant
 	if e.Remote() {
 		at = e.broker()

@@ -44,6 +44,8 @@ type Status struct {
 	LastError string `json:"last_error,omitempty"`
 	// Stuck is set if it is blocked and needs an operator; see Runner.IsExcused.
 	Stuck bool `json:"-"`
+	// TargetFull is set if it is blocked until a target queue is below its length limit.
+	TargetFull bool `json:"-"`
 	// RefusedSince is 0, unless the target keeps refusing messages and takes none. It is then the time of the
 	// first of those refusals, in Unix milliseconds.
 	RefusedSince int64 `json:"-"`
@@ -104,6 +106,7 @@ func statusOf(m *shovelpb.Status) Status {
 		Filtered:     m.Filtered,
 		Expired:      m.Expired,
 		Stuck:        m.Stuck,
+		TargetFull:   m.TargetFull,
 		RefusedSince: m.RefusedSince,
 		LastRefusal:  string(m.LastRefusal),
 	}
@@ -196,6 +199,7 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 	if blocked := t.fault(); blocked != nil {
 		status.State, status.Reason = string(Blocked), []byte(blocked.Error())
 		status.Stuck = !excused && !t.IsExcused()
+		status.TargetFull = kernel.CauseOf(blocked) == kernel.CauseNoRoom
 	} else if source != nil {
 		status.State = string(Running)
 		if delayed := t.delay(); delayed != nil {

@@ -143,6 +143,7 @@ type Status struct {
 	Expired       uint64                 `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
 	RefusedSince  int64                  `protobuf:"varint,13,opt,name=refused_since,json=refusedSince,proto3" json:"refused_since,omitempty"`
 	LastRefusal   []byte                 `protobuf:"bytes,14,opt,name=last_refusal,json=lastRefusal,proto3" json:"last_refusal,omitempty"`
+	TargetFull    bool                   `protobuf:"varint,15,opt,name=target_full,json=targetFull,proto3" json:"target_full,omitempty"` // it is blocked by the length limit of a target queue
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -273,6 +274,13 @@ func (x *Status) GetLastRefusal() []byte {
 		return x.LastRefusal
 	}
 	return nil
+}
+
+func (x *Status) GetTargetFull() bool {
+	if x != nil {
+		return x.TargetFull
+	}
+	return false
 }
 
 type RoomRequest struct {
@@ -616,7 +624,7 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"withoutLag\x12 \n" +
 	"\vsubscribers\x18\x03 \x03(\tR\vsubscribers\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\x88\x03\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xa9\x03\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -635,7 +643,9 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x05stuck\x18\v \x01(\bR\x05stuck\x12\x18\n" +
 	"\aexpired\x18\f \x01(\x04R\aexpired\x12#\n" +
 	"\rrefused_since\x18\r \x01(\x03R\frefusedSince\x12!\n" +
-	"\flast_refusal\x18\x0e \x01(\fR\vlastRefusal\"9\n" +
+	"\flast_refusal\x18\x0e \x01(\fR\vlastRefusal\x12\x1f\n" +
+	"\vtarget_full\x18\x0f \x01(\bR\n" +
+	"targetFull\"9\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +

@@ -238,9 +238,10 @@ function createShovel() {
 }
 
 function deleteShovel(s) {
+  const discards = s.collected >= 0 ? ` Messages that this discards: ${s.collected}.` : "";
   confirm({
     title: `Delete ${s.name}?`,
-    text: "Its position is lost. Messages that it has not moved stay in their queue or topic, but those that it has collected from an exchange or from MQTT are deleted. Its dead-letter queue stays unless it is empty.",
+    text: `Its position is lost. Messages that it has not moved stay in their queue or topic, but those that it has collected from an exchange or from MQTT are deleted. Its dead-letter queue stays unless it is empty.${discards}`,
     action: "Delete",
     done: `Deleted ${s.name}.`,
     run: () => request("DELETE", statusUrl(s)),
