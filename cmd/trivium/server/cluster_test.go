@@ -28,7 +28,7 @@ func TestWildcardListenerIsAdvertised(t *testing.T) {
 	} {
 		p := &process{
 			config: &config.Config{Cluster: tt.cluster, Kafka: config.Kafka{Advertise: tt.kafka}},
-			bound:  []boundListener{{config.Socket{Name: "kafka"}, l}},
+			bound:  []boundListener{{Socket: config.Socket{Name: "kafka"}, l: l}},
 		}
 		if got := p.advertisedListeners()["kafka"]; got != tt.want {
 			t.Errorf("cluster.listen %q, cluster.advertise %q, kafka.advertise %q: got %q, want %q",
