@@ -32,9 +32,17 @@ type Ack struct {
 	Outcome     Outcome
 	Partition   int32
 	First, Last int64
+	// Due, if it is in the future, is when the records that Fail or PutBack requeue may be delivered again, in Unix
+	// milliseconds. It overrides the group's delayed retry.
+	Due int64
 	// Stale is set by a consumer's Acknowledge if the consumer did not hold all of the records, for example because a
 	// lock expired. The records that it did hold are settled regardless.
 	Stale bool
+}
+
+// IsContinuedBy reports whether next does the same as a to the records that follow those of a, so that the two can be joined.
+func (a *Ack) IsContinuedBy(next *Ack) bool {
+	return a.Last+1 == next.First && a.Outcome == next.Outcome && a.Partition == next.Partition && a.Due == next.Due
 }
 
 // ConsumerOptions configures a consumer of a share group.
@@ -163,9 +171,16 @@ type Holder interface {
 // RoleReceiver is a Receiver that is told its role in a group with a single active consumer.
 type RoleReceiver interface {
 	Receiver
-	// SetActive reports that the consumer has become the active one, or was preempted. It must
-	// not block.
+	// SetActive reports that the consumer has become the active one, or that it has joined as a
+	// standby or was preempted. A new leader reports the role again. It must not block.
 	SetActive(active bool)
+}
+
+// ReportRole calls SetActive if to, which may be nil, is a RoleReceiver.
+func ReportRole(to Receiver, active bool) {
+	if to, ok := to.(RoleReceiver); ok {
+		to.SetActive(active)
+	}
 }
 
 // TransientMessage is a publish being delivered to non-durable subscribers. It is valid

@@ -50,9 +50,9 @@ type Limits struct {
 	// MaxPriority is the highest message priority that the group distinguishes; 0 delivers
 	// in publish order. A higher priority is always delivered first.
 	MaxPriority uint8
-	// Quorum selects the delivery order of RabbitMQ 4.2's quorum queues. Priorities above 4
-	// are high and get two of every three deliveries, and a consumer with a higher priority
-	// replaces the single active one.
+	// Quorum selects the delivery order of RabbitMQ 4.3's quorum queues. Requeued records come
+	// first, then the priorities from 31 to 0, of which a missing one is 4. A consumer with a
+	// higher priority replaces the single active one.
 	Quorum bool
 	// Stream marks the group of a stream, whose consumers read the log. Its records do not
 	// expire, and deleting them by retention discards no backlog. It excludes Quorum.

@@ -157,8 +157,8 @@ func TestStuckKeyStopsOthersOnlyBeyondLookAhead(t *testing.T) {
 }
 
 func TestPrioritiesApplyAmongFirstRecordsOfKeys(t *testing.T) {
-	for _, weighted := range []bool{false, true} {
-		k := newKeyedGroup(t, Policy{OrderBy: "key", Levels: 2, Weighted: weighted}, []Key{1, 1, 2, 3})
+	for _, requeuedFirst := range []bool{false, true} {
+		k := newKeyedGroup(t, Policy{OrderBy: "key", Levels: 2, RequeuedFirst: requeuedFirst}, []Key{1, 1, 2, 3})
 		k.levels = func(offset int64) int { return int(offset % 2) }
 		join(t, k.g, Options{}, 100)
 		k.want("3 0 2 ")
@@ -345,7 +345,7 @@ func (m *orderModel) checkCounts(w *Window) {
 func TestOrderAndRetryModel(t *testing.T) {
 	for seed := range uint64(96) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			p := Policy{ReadAhead: 16, Levels: int(seed % 3), Weighted: seed%7 == 0, Limit: Limit{seed%5 == 0, 4}}
+			p := Policy{ReadAhead: 16, Levels: int(seed % 3), RequeuedFirst: seed%7 == 0, Limit: Limit{seed%5 == 0, 4}}
 			if seed%4 != 0 {
 				p.OrderBy = "key"
 			}

@@ -68,7 +68,7 @@ func (w *Window) Expire(now int64) (n int) {
 		n++
 		p, i := f.pages.find(m.offset), int(m.offset&pageMask)
 		f.unhold(p, 1<<i, f.lookup(p.slots[i].consumer))
-		w.requeue(p, i, Fail, false)
+		w.requeue(p, i, Fail, false, 0)
 		f.freeIfEmpty(p)
 	}
 	if n > 0 {

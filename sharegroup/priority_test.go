@@ -101,14 +101,25 @@ func TestRequeuedRecordReturnsToItsLevel(t *testing.T) {
 	q.want(id, 9, "2r 5 1r 3 0 4 ")
 }
 
-// RabbitMQ 4.2: a quorum queue delivers two high-priority messages for each normal one,
-// unless the high-priority one is older.
-func TestWeightedLevels(t *testing.T) {
-	q := newPriorityQueue(t, Policy{Levels: 2, Weighted: true}, 0, 0, 1, 1, 1, 1, 1, 1, 1, 0, 1)
+// RabbitMQ 4.3: a quorum queue delivers by strict priority, and requeued messages before all others.
+func TestRequeuedRecordPrecedesAllLevels(t *testing.T) {
+	q := newPriorityQueue(t, Policy{Levels: 32, RequeuedFirst: true}, 1, 2, 5, 31, 0)
 	id := join(t, q.g, Options{}, 0)
-	q.want(id, 3, "2 3 0 ")
-	mustSettle(t, q.w, id, 0, 0, Release)
-	q.want(id, 9, "0r 4 5 1 6 7 8 10 9 ")
+	q.want(id, 3, "3 2 1 ")
+
+	mustSettle(t, q.w, id, 1, 1, Release)
+	q.publish(9)
+	q.want(id, 9, "1r 5 0 4 ")
+}
+
+// A record without a priority can be delivered unranked by one leader and by rank by the next.
+func TestRecordOfTheDefaultLevelStaysRedelivered(t *testing.T) {
+	q := newPriorityQueue(t, Policy{Levels: 32, DefaultLevel: 4, RequeuedFirst: true, ReadAhead: 64}, 0)
+	q.want(join(t, q.g, Options{}, 0), 1, "0 ")
+
+	q.levels = []int{4, 9}
+	q.failOver()
+	q.want(join(t, q.g, Options{}, 0), 9, "1 0r ")
 }
 
 func TestRedeliveredFlagIsExactPerLevel(t *testing.T) {
@@ -163,12 +174,9 @@ func TestPrioritiesAgainstModel(t *testing.T) {
 	}
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		q := newPriorityQueue(t, Policy{Levels: 2 + rng.IntN(5), ReadAhead: []int{8, 4096}[rng.IntN(2)], Weighted: seed%4 == 0})
+		q := newPriorityQueue(t, Policy{Levels: 2 + rng.IntN(5), ReadAhead: []int{8, 4096}[rng.IntN(2)], RequeuedFirst: seed%4 == 0})
 
 		m := &priorityModel{priorityQueue: q, rng: rng, follower: New(0), delivered: map[int64]bool{}}
-		if m.policy.Weighted {
-			m.policy.Levels = 2
-		}
 		m.crash()
 		for range 400 {
 			m.step()
@@ -241,7 +249,7 @@ func (m *priorityModel) check(runs []Run) {
 			switch {
 			case !m.ready[offset]:
 				m.t.Errorf("delivered offset %d, which is not ready", offset)
-			case !m.policy.Weighted && offset != m.head():
+			case !m.policy.RequeuedFirst && offset != m.head():
 				m.t.Errorf("delivered offset %d, want %d", offset, m.head())
 			case m.delivered[offset] && !r.Redelivered:
 				m.t.Errorf("offset %d is not flagged as redelivered", offset)
@@ -266,7 +274,7 @@ func (m *priorityModel) discard() {
 	switch m.rng.IntN(5) {
 	case 0:
 		head, _ := m.w.Head()
-		if !m.policy.Weighted && head != m.head() {
+		if !m.policy.RequeuedFirst && head != m.head() {
 			m.t.Errorf("Head = %d, want %d", head, m.head())
 		}
 		m.w.EvictHead(1, MaxLen)

@@ -62,10 +62,10 @@ const (
 // Lead.
 func (g *Group) SetClock(now func() int64) { g.clock = now }
 
-// delay makes a record wait for its retry, and logs the time.
-func (w *Window) delay(offset int64, r waitingRecord) {
+// delay makes a record wait for its retry until due, and logs that time.
+func (w *Window) delay(offset int64, r waitingRecord, due int64) {
 	f := w.inFlight
-	r.due = w.clock() + f.policy.Retry.delay(r.acquired, r.failed) + 1 // the clock rounds down
+	r.due = due
 	f.addWaiting(offset, r)
 	f.pending.Retries = append(f.pending.Retries, Retry{offset, r.due, r.level})
 	f.wrote = true

@@ -57,6 +57,31 @@ func TestRetryDelayGrowsAndSurvivesFailover(t *testing.T) {
 	}
 }
 
+func TestDueTimeOfAnAckOverridesTheRetryPolicy(t *testing.T) {
+	policy := RetryPolicy{Returned: true, Min: 99, Max: 99}
+	for _, c := range []struct {
+		retry     RetryPolicy
+		due, want int64 // milliseconds from now
+	}{{RetryPolicy{}, 500, 500}, {policy, 500, 500}, {policy, 10, 10}, {policy, -1, 100}} {
+		k := newKeyedGroup(t, Policy{Retry: c.retry}, make([]Key, 1))
+		k.now = 1000
+		id := join(t, k.g, Options{}, 1)
+		k.want("0 ")
+
+		if _, err := k.leaders[0].Settle(Ack{Consumer: id, Outcome: PutBack, Due: k.now + c.due}, k.now); err != nil {
+			t.Fatal(err)
+		}
+		k.commit()
+		k.failOver()
+		join(t, k.g, Options{}, 1)
+
+		k.now += c.want - 1
+		k.want("")
+		k.now++
+		k.want("0r ")
+	}
+}
+
 func TestDelayedRecordBlocksOnlyItsKey(t *testing.T) {
 	k := newKeyedGroup(t, Policy{OrderBy: "key", Retry: RetryPolicy{Returned: true, Min: 100, Max: 100}}, []Key{1, 1, 2})
 	id := join(t, k.g, Options{}, 1)

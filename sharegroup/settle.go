@@ -49,6 +49,9 @@ type Ack struct {
 	Acquisition uint64
 	// Reason is the dead-letter reason for Reject; 0 means Rejected.
 	Reason Reason
+	// Due, if it is in the future, is when requeued records become available again, in Unix milliseconds. It overrides
+	// the RetryPolicy, and needs Group.SetClock.
+	Due int64
 }
 
 // Settled is the result of an Ack.
@@ -160,7 +163,7 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			if a.Outcome == Cancel {
 				p.slots[i].acquired--
 			}
-			w.requeue(p, i, a.Outcome, last)
+			w.requeue(p, i, a.Outcome, last, a.Due)
 		}
 	}
 	f.freeIfEmpty(p)
@@ -222,8 +225,9 @@ func (w *Window) markDead(d Dead) {
 }
 
 // requeue makes a released record available again, now or after a wait, or marks it dead if it is over the delivery
-// limit. If last is set, the record goes behind the records that are ready; see Policy.RequeueLast.
-func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
+// limit. If last is set, the record goes behind the records that are ready; see Policy.RequeueLast. due is
+// Ack.Due.
+func (w *Window) requeue(p *page, i int, how Outcome, last bool, due int64) {
 	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
 	counted := how.fails() && (how != Nack || !f.policy.Retry.Enabled())
@@ -237,8 +241,11 @@ func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
 	switch {
 	case how != PutBack && f.policy.over(s.failed):
 		w.markDead(Dead{offset, s.acquired, s.failed, OverLimit})
+	case due != 0 && due > w.clock():
+		w.delay(offset, p.history(i), due)
 	case f.policy.Retry.delays(how):
-		w.delay(offset, p.history(i))
+		wait := f.policy.Retry.delay(s.acquired, s.failed)
+		w.delay(offset, p.history(i), w.clock()+wait+1) // the clock rounds down
 	case f.keyBusy(offset): // it was delivered before ordering began
 		f.addWaiting(offset, p.history(i))
 	case last:
@@ -312,7 +319,7 @@ func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 			if counted {
 				how = Fail
 			}
-			w.requeue(p, i, how, false)
+			w.requeue(p, i, how, false, 0)
 			f.freeIfEmpty(p)
 		}
 	}

@@ -35,9 +35,9 @@ import (
 //
 // These invariants hold for a consumer that keeps a ledger:
 //
-//   - Each delivered record is in ledger.held until its ack is passed to a leader. An accept or a
-//     reject is then in ledger.unconfirmed until a leader has confirmed its commit. The next leader
-//     thus learns of each record that the client has or has settled.
+//   - Each delivered record is in ledger.held until its ack is passed to a leader. An accept, a
+//     reject or an ack with a due time is then in ledger.unconfirmed until a leader has confirmed its
+//     commit. The next leader thus learns of each record that the client has or has settled.
 //   - A new attachment gets the claims first, then the unconfirmed acks, then the acks that have
 //     waited, and the credit last. A repeated ack therefore cannot settle a new delivery of its record.
 //   - At most one attachment delivers. An attachment is abandoned before the next one joins.
@@ -287,7 +287,7 @@ func (a *attachment) start() {
 	// The acks precede the credit, so they can settle only records that were reclaimed.
 	c.ledger.confirming = 0
 	for _, ack := range c.ledger.unconfirmed {
-		a.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
+		a.inner.SettleAck(ack)
 	}
 
 	c.requestConfirm()
@@ -518,7 +518,10 @@ func (a *attachment) Admit(records, bytes int) bool {
 }
 
 // SetActive implements kernel.RoleReceiver.
-func (a *attachment) SetActive(active bool) { a.active.Store(active) }
+func (a *attachment) SetActive(active bool) {
+	a.active.Store(active)
+	kernel.ReportRole(a.consumer.to, active)
+}
 
 // Lost implements kernel.Holder.
 func (a *attachment) Lost(records []kernel.RecordID) {
@@ -571,11 +574,15 @@ func (c *consumer) SetCapacity(n int) {
 
 // Settle implements Consumer.
 func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
+	c.SettleAck(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+}
+
+// SettleAck implements Consumer.
+func (c *consumer) SettleAck(ack kernel.Ack) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	ack := kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last}
 	switch {
-	case c.left || first > last:
+	case c.left || ack.First > ack.Last:
 	case c.holdsBackAcks():
 		c.acks = append(c.acks, ack)
 	default:
@@ -587,7 +594,7 @@ func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 func (c *consumer) send(ack kernel.Ack) {
 	c.ledger.settled(ack)
 	if c.attachment != nil {
-		c.attachment.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
+		c.attachment.inner.SettleAck(ack)
 		c.requestConfirm()
 	}
 }

@@ -289,7 +289,7 @@ func (served *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
 	c.mu.Unlock()
 
 	for _, a := range r.Acks {
-		served.inner.Settle(kernel.Outcome(a.Outcome), a.Partition, a.First, a.Last)
+		served.inner.SettleAck(decodeAck(a))
 	}
 	for _, q := range r.Qos2 {
 		id := kernel.QoS2ID{PacketID: uint16(q.PacketId), Count: q.Count}
@@ -323,12 +323,7 @@ func (served *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
 	case *datagrouppb.ConsumerRequest_Commit:
 		var acks []kernel.Ack
 		for _, a := range call.Commit.GetAcks() {
-			acks = append(acks, kernel.Ack{
-				Outcome:   kernel.Outcome(a.Outcome),
-				Partition: a.Partition,
-				First:     a.First,
-				Last:      a.Last,
-			})
+			acks = append(acks, decodeAck(a))
 		}
 		err = served.inner.Commit(c.ctx, acks)
 	case *datagrouppb.ConsumerRequest_Reacquire:

@@ -227,9 +227,7 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 	case *datagrouppb.ConsumerEvent_Ended:
 		c.end(e.Ended.Err())
 	case *datagrouppb.ConsumerEvent_Active:
-		if to, ok := c.to.(kernel.RoleReceiver); ok {
-			to.SetActive(e.Active)
-		}
+		kernel.ReportRole(c.to, e.Active)
 	case *datagrouppb.ConsumerEvent_Qos2:
 		ids := make([]uint16, len(e.Qos2.PacketIds))
 		for i, id := range e.Qos2.PacketIds {

@@ -204,6 +204,8 @@ type Consumer interface {
 	SetCapacity(n int)
 	// Settle settles the records first..last that the consumer holds. It never blocks.
 	Settle(o kernel.Outcome, partition int32, first, last int64)
+	// SettleAck is Settle for an ack that may have a due time.
+	SettleAck(a kernel.Ack)
 	// Commit applies acks as Settle does, and waits until they and all earlier acks are durable. It keeps waiting across
 	// a leader change. It fails if the consumer has lost one of the records.
 	Commit(ctx context.Context, acks []kernel.Ack) error

@@ -19,7 +19,8 @@ type ledger struct {
 	lost recordSet // unacked, and a leader has refused the claim
 
 	// unconfirmed holds the accepts and rejects that were passed to a leader. A release is not
-	// kept: its record may be with another consumer by now, whose claim must win.
+	// kept: its record may be with another consumer by now, whose claim must win. The exception is
+	// a release with a due time, before which no other consumer can have its record.
 	unconfirmed []kernel.Ack
 	confirming  int // length of the prefix that a confirmer waits for
 	refusals    int // claims of unconfirmed acks that a leader has refused
@@ -31,7 +32,7 @@ func (l *ledger) empty() bool { return l.held.empty() && l.lost.empty() && len(l
 func (l *ledger) delivered(batch []kernel.Delivery, accepted bool) {
 	if accepted {
 		for i := range batch {
-			l.keep(kernel.Accept, batch[i].Partition, batch[i].Offset, batch[i].Offset)
+			l.keep(kernel.Ack{Outcome: kernel.Accept, Partition: batch[i].Partition, First: batch[i].Offset, Last: batch[i].Offset})
 		}
 		return
 	}
@@ -47,8 +48,11 @@ func (l *ledger) settled(a kernel.Ack) (lost bool) {
 		return false
 	}
 	l.held.removeRange(a.Partition, a.First, a.Last, func(first, last int64) {
-		if a.Outcome.IsFinal() {
-			l.keep(a.Outcome, a.Partition, first, last)
+		switch {
+		case a.Outcome.IsFinal():
+			l.keep(kernel.Ack{Outcome: a.Outcome, Partition: a.Partition, First: first, Last: last})
+		case a.Due != 0: // PutBack, so that a repetition does not count a failure twice
+			l.keep(kernel.Ack{Outcome: kernel.PutBack, Partition: a.Partition, First: first, Last: last, Due: a.Due})
 		}
 	})
 	l.lost.removeRange(a.Partition, a.First, a.Last, func(_, _ int64) { lost = true })
@@ -57,14 +61,12 @@ func (l *ledger) settled(a kernel.Ack) (lost bool) {
 
 // keep adds an ack to unconfirmed. It extends the last ack if the two are adjacent, unless a confirmer already waits for
 // that one.
-func (l *ledger) keep(o kernel.Outcome, partition int32, first, last int64) {
-	if n := len(l.unconfirmed); n > l.confirming {
-		if a := &l.unconfirmed[n-1]; a.Last+1 == first && a.Outcome == o && a.Partition == partition {
-			a.Last = last
-			return
-		}
+func (l *ledger) keep(a kernel.Ack) {
+	if n := len(l.unconfirmed); n > l.confirming && l.unconfirmed[n-1].IsContinuedBy(&a) {
+		l.unconfirmed[n-1].Last = a.Last
+		return
 	}
-	l.unconfirmed = append(l.unconfirmed, kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+	l.unconfirmed = append(l.unconfirmed, a)
 }
 
 // confirmed forgets the acks that a confirmer waited for.
@@ -85,6 +87,9 @@ func (l *ledger) claims(more []kernel.RecordID) []kernel.RecordID {
 		all.add(r)
 	}
 	for _, a := range l.unconfirmed {
+		if a.Due != 0 && a.Due <= kernel.Millis() { // another consumer may have the records by now
+			continue
+		}
 		for offset := a.First; offset <= a.Last; offset++ {
 			all.add(kernel.RecordID{Partition: a.Partition, Offset: offset})
 		}

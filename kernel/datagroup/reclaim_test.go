@@ -118,6 +118,8 @@ func (m *modelConsumer) Settle(o kernel.Outcome, _ int32, first, last int64) {
 	})
 }
 
+func (m *modelConsumer) SettleAck(a kernel.Ack) { m.Settle(a.Outcome, a.Partition, a.First, a.Last) }
+
 func (m *modelConsumer) Leave() {
 	m.term.locked(func() {
 		maps.DeleteFunc(m.term.holders, func(_ int64, holder *modelConsumer) bool { return holder == m })

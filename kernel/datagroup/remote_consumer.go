@@ -70,31 +70,44 @@ func (c *remoteConsumer) SetCapacity(n int) {
 
 // Settle implements Consumer.
 func (c *remoteConsumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
-	c.stream.mu.Lock()
-	defer c.stream.mu.Unlock()
-	c.settle(o, partition, first, last)
+	c.SettleAck(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
 }
 
-// settle is Settle with stream.mu held.
-func (c *remoteConsumer) settle(o kernel.Outcome, partition int32, first, last int64) {
-	if first > last {
+// SettleAck implements Consumer.
+func (c *remoteConsumer) SettleAck(a kernel.Ack) {
+	c.stream.mu.Lock()
+	defer c.stream.mu.Unlock()
+	c.settle(a)
+}
+
+// settle is SettleAck with stream.mu held.
+func (c *remoteConsumer) settle(a kernel.Ack) {
+	if a.First > a.Last {
 		return
 	}
 	c.stream.acked++
 	r := c.stream.request(c.id)
 	if n := len(r.Acks); n > 0 {
-		if a := r.Acks[n-1]; a.Last+1 == first && a.Outcome == uint32(o) && a.Partition == partition {
-			a.Last = last
+		if previous := decodeAck(r.Acks[n-1]); previous.IsContinuedBy(&a) {
+			r.Acks[n-1].Last = a.Last
 			return
 		}
 	}
-	r.Acks = append(r.Acks, &datagrouppb.ConsumerAck{Outcome: uint32(o), Partition: partition, First: first, Last: last})
+	r.Acks = append(r.Acks, encodeAck(a))
+}
+
+func encodeAck(a kernel.Ack) *datagrouppb.ConsumerAck {
+	return &datagrouppb.ConsumerAck{Outcome: uint32(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last, Due: a.Due}
+}
+
+func decodeAck(a *datagrouppb.ConsumerAck) kernel.Ack {
+	return kernel.Ack{Outcome: kernel.Outcome(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last, Due: a.Due}
 }
 
 // settleAll settles each record of batch, unless the consumer replays. The caller holds stream.mu.
 func (c *remoteConsumer) settleAll(o kernel.Outcome, batch []kernel.Delivery) {
 	for i := 0; i < len(batch) && c.replayStart == nil; i++ {
-		c.settle(o, batch[i].Partition, batch[i].Offset, batch[i].Offset)
+		c.settle(kernel.Ack{Outcome: o, Partition: batch[i].Partition, First: batch[i].Offset, Last: batch[i].Offset})
 	}
 }
 
@@ -247,12 +260,7 @@ func (c *remoteConsumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held fun
 func (c *remoteConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	msg := &datagrouppb.ConsumerAcks{}
 	for _, a := range acks {
-		msg.Acks = append(msg.Acks, &datagrouppb.ConsumerAck{
-			Outcome:   uint32(a.Outcome),
-			Partition: a.Partition,
-			First:     a.First,
-			Last:      a.Last,
-		})
+		msg.Acks = append(msg.Acks, encodeAck(a))
 	}
 	return c.stream.call(ctx, &datagrouppb.ConsumerRequest{
 		Consumer: c.id,

@@ -161,9 +161,14 @@ func memberAt(members []*member, loc kernel.Location) *member {
 
 // Settle implements Consumer.
 func (t *topicConsumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
+	t.SettleAck(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+}
+
+// SettleAck implements Consumer.
+func (t *topicConsumer) SettleAck(a kernel.Ack) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.memberFor(partition).consumer.Settle(o, partition, first, last)
+	t.memberFor(a.Partition).consumer.SettleAck(a)
 }
 
 // Commit implements Consumer.
@@ -412,6 +417,9 @@ func (t *topicConsumer) qos2(c qos2Call) {
 		}
 	}
 }
+
+// SetActive implements kernel.RoleReceiver. A queue with a single active consumer is in one data group.
+func (m *member) SetActive(active bool) { kernel.ReportRole(m.owner.to, active) }
 
 // Ended implements kernel.Receiver. The end of one member ends the others.
 func (m *member) Ended(reason error) {

@@ -11,7 +11,7 @@ import (
 
 // rabbitMQVersion is the RabbitMQ release whose API this package follows. Clients use it
 // for feature detection.
-const rabbitMQVersion = "4.2.0"
+const rabbitMQVersion = "4.3.0"
 
 const productName = "Trivium"
 

@@ -102,7 +102,7 @@ func TestHeaderFrameFits(t *testing.T) {
 			headers:  over("a", "big", "x-tombstone"),
 			failed:   2,
 			frameMax: 4096,
-			want:     "a x-kafka-key x-tombstone x-delivery-count x-headers-dropped",
+			want:     "a x-kafka-key x-tombstone x-acquired-count x-delivery-count x-headers-dropped",
 			cut:      true,
 		},
 		{name: "too many", headers: over(many...), value: []byte("x"), frameMax: 4096, cut: true},
@@ -120,7 +120,7 @@ func TestHeaderFrameFits(t *testing.T) {
 			value:    []byte("x"),
 			failed:   1,
 			frameMax: 4096,
-			want:     "x-delivery-count x-headers-dropped",
+			want:     "x-acquired-count x-delivery-count x-headers-dropped",
 			cut:      true,
 		},
 		{
@@ -129,9 +129,15 @@ func TestHeaderFrameFits(t *testing.T) {
 			value:    []byte("x"),
 			failed:   7,
 			frameMax: 131072,
-			want:     "a x-delivery-count",
+			want:     "a x-acquired-count x-delivery-count",
 		},
-		{name: "not come back", headers: exact("a", "x-delivery-count"), value: []byte("x"), frameMax: 131072, want: "a"},
+		{
+			name:     "not come back",
+			headers:  exact("a", "x-delivery-count", "x-acquired-count"),
+			value:    []byte("x"),
+			frameMax: 131072,
+			want:     "a",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			client, server := net.Pipe()

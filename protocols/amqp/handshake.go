@@ -32,7 +32,7 @@ var capabilities = wire.Table{
 
 // compatibleVersion is the RabbitMQ version whose behaviour the server follows. Clients
 // parse the version property as dotted numbers and enable features by it.
-const compatibleVersion = "4.2.0"
+const compatibleVersion = "4.3.0"
 
 // FirstMessage is the listener.FirstMessage of AMQP 0-9-1 and 1.0: the protocol header.
 func FirstMessage([]byte) int { return len(wire.ProtocolHeader) }

@@ -35,7 +35,7 @@ func TestDeliveryCount(t *testing.T) {
 	}}, 3)
 
 	w := fieldtable.WalkTable(table)
-	if names != amqpmessage.HeaderDeliveryCount || !w.Next() || len(w.Value) != 8 || w.Value[7] != 3 {
+	if names != "x-acquired-count x-delivery-count" || !w.Next() || !w.Next() || len(w.Value) != 8 || w.Value[7] != 3 {
 		t.Errorf("headers %q, %v", names, w.Value)
 	}
 }

@@ -49,6 +49,7 @@ type consumer struct {
 	endedBy       error // why the kernel has ended the consumer before its attach was answered
 	attached      bool
 	drain         drainState
+	role          role
 }
 
 // outgoing is an encoded message, or the part of a message that has not been sent yet.
@@ -294,6 +295,8 @@ func (l *consumer) onFlow(f *wire.Flow) {
 		l.member.SetPrefetch(l.prefetch())
 	}
 
+	l.role.mayTell = true
+	l.tellRole()
 	l.setDrain(f.Drain)
 	l.resume()
 	if f.Echo && !f.Drain && l.usable() {
@@ -301,9 +304,15 @@ func (l *consumer) onFlow(f *wire.Flow) {
 	}
 }
 
+// flowState returns a flow frame with the state of the link. The caller holds the lock of the Outbox.
+func (l *consumer) flowState() wire.Flow {
+	return wire.Flow{Handle: some(l.handle), DeliveryCount: some(l.deliveryCount), LinkCredit: some(l.credit)}
+}
+
 // appendFlow tells the client the state of the link. The caller holds the lock of the Outbox.
 func (l *consumer) appendFlow(drained bool) {
-	f := wire.Flow{Handle: some(l.handle), DeliveryCount: some(l.deliveryCount), LinkCredit: some(l.credit), Drain: drained}
+	f := l.flowState()
+	f.Drain = drained
 	if drained {
 		f.Available = some(uint32(min(l.drain.ready+int64(len(l.waiting)), math.MaxUint32)))
 	}

@@ -2,6 +2,8 @@ package amqp10
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
@@ -16,7 +18,7 @@ func (s *session) onDisposition(fields wire.Value) error {
 	if !d.IsReceiver { // the server settles publishes itself
 		return nil
 	}
-	outcome, terminal, err := outcomeOf(&d)
+	ack, terminal, err := ackOf(&d)
 	if err != nil || !terminal {
 		return err
 	}
@@ -27,7 +29,7 @@ func (s *session) onDisposition(fields wire.Value) error {
 
 	first := s.delivered - int64(uint32(s.delivered)-d.First) // IDs are serial numbers (RFC 1982)
 	s.unsettled.settle(first, first+int64(d.Last-d.First), func(d delivery) bool {
-		s.settle(d, outcome)
+		s.settle(d, ack)
 		return true
 	})
 
@@ -38,42 +40,61 @@ func (s *session) onDisposition(fields wire.Value) error {
 	return nil
 }
 
-// outcomeOf maps a delivery state (section 3.4). Settling without an outcome releases the message.
-func outcomeOf(d *wire.Disposition) (outcome kernel.Outcome, terminal bool, err error) {
+// ackOf maps a delivery state (section 3.4) to an ack that names no records yet. Settling without an outcome releases the
+// message.
+func ackOf(d *wire.Disposition) (ack kernel.Ack, terminal bool, err error) {
 	switch kind, fields := d.State.Kind(); kind {
 	case wire.KindAccepted:
-		return kernel.Accept, true, nil
+		return kernel.Ack{Outcome: kernel.Accept}, true, nil
 	case wire.KindRejected:
-		return kernel.Reject, true, nil
+		return kernel.Ack{Outcome: kernel.Reject}, true, nil
 	case wire.KindReleased:
-		return kernel.PutBack, true, nil
+		return kernel.Ack{Outcome: kernel.PutBack}, true, nil
 	case wire.KindTransactionState:
-		return 0, false, sessionError{errNoTransactions}
+		return ack, false, sessionError{errNoTransactions}
 	case wire.KindModified:
 		var m wire.Modified
 		err := m.Parse(fields)
 		switch {
 		case m.Undeliverable:
-			return kernel.Reject, true, err
+			return kernel.Ack{Outcome: kernel.Reject}, true, err
 		case m.Failed:
-			return kernel.Fail, true, err
+			return kernel.Ack{Outcome: kernel.Fail, Due: retryTime(&m)}, true, err
 		}
-		return kernel.PutBack, true, err
+		return kernel.Ack{Outcome: kernel.PutBack, Due: retryTime(&m)}, true, err
 	}
-	return kernel.PutBack, d.Settled, nil
+	return kernel.Ack{Outcome: kernel.PutBack}, d.Settled, nil
+}
+
+// retryTime returns the kernel.Ack.Due that the annotations of an outcome ask for. It is at most ten years ahead.
+func retryTime(m *wire.Modified) int64 {
+	at, now := timeOf(m.Annotations.Get(kernel.HeaderDeliveryTime)), kernel.Millis()
+	if at <= now {
+		return 0
+	}
+	return min(at, now+queuesettings.MaxTTL)
+}
+
+// timeOf returns a timestamp or an integer as Unix milliseconds, and 0 for any other value.
+func timeOf(v wire.Value) int64 {
+	if at, ok := v.Timestamp(); ok {
+		return int64(at)
+	}
+	at, _ := fieldtable.Argument(toField(v.Node().Plain().Scalar())).(int64)
+	return at
 }
 
 // settle adds a delivery to its consumer's run of outcomes. The reader calls it with the Outbox locked.
-func (s *session) settle(d delivery, outcome kernel.Outcome) {
+func (s *session) settle(d delivery, ack kernel.Ack) {
 	s.settled++
 
 	l := d.link
-	continuesRun := l.hasRun && l.run.Outcome == outcome && l.run.Partition == d.id.Partition && l.run.Last+1 == d.id.Offset
-	if continuesRun {
+	ack.Partition, ack.First, ack.Last = d.id.Partition, d.id.Offset, d.id.Offset
+	if l.hasRun && l.run.IsContinuedBy(&ack) {
 		l.run.Last++
 	} else {
 		l.flushSettled()
-		l.run, l.hasRun = kernel.Ack{Outcome: outcome, Partition: d.id.Partition, First: d.id.Offset, Last: d.id.Offset}, true
+		l.run, l.hasRun = ack, true
 	}
 
 	l.held--
@@ -91,6 +112,6 @@ func (s *session) settle(d delivery, outcome kernel.Outcome) {
 func (l *consumer) flushSettled() {
 	if l.hasRun {
 		l.hasRun, l.unflushed = false, 0
-		l.member.Settle(l.run.Outcome, l.run.Partition, l.run.First, l.run.Last)
+		l.member.SettleAck(l.run)
 	}
 }

@@ -3,6 +3,7 @@ package amqp10
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -77,6 +78,32 @@ func asError(err error) *wire.Error {
 		condition = condInternal
 	}
 	return &wire.Error{Condition: condition, Description: err.Error()}
+}
+
+// asRejection converts the error of a publish for the outcome rejected. As in RabbitMQ 4.3, the info of the result says
+// whether a queue was full or unavailable, and names that queue if it is known.
+func asRejection(err error) *wire.Error {
+	var queue string
+	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Object == "queue" {
+		queue = strings.ToValidUTF8(e.Name, "?")
+	}
+
+	var failure *wire.Error
+	switch {
+	case errors.Is(err, kernel.ErrQueueFull):
+		failure = errorf(condLimit, "queue '%s' exceeded maximum length (x-max-length or x-max-length-bytes)", queue)
+		failure.Info = wire.Map{{Key: wire.Symbol("reason"), Value: wire.Symbol("maxlen")}}
+	case kernel.UnavailableOrUnknown(err):
+		failure = errorf(condPrecondition, "%v", err)
+		failure.Info = wire.Map{{Key: wire.Symbol("reason"), Value: wire.Symbol("unavailable")}}
+	default:
+		return asError(err)
+	}
+
+	if queue != "" {
+		failure.Info = append(failure.Info, wire.Pair{Key: wire.Symbol("queue"), Value: queue})
+	}
+	return failure
 }
 
 // sessionError ends a session. Any other error of a frame handler ends the connection.

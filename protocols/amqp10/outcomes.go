@@ -79,7 +79,7 @@ func (o *outcomes) Completed(token uint64, res kernel.Result) {
 	next := run{first: uint32(token), last: uint32(token), kind: wire.KindAccepted}
 	switch {
 	case res.Err != nil:
-		next.kind, next.failure = wire.KindRejected, asError(res.Err)
+		next.kind, next.failure = wire.KindRejected, asRejection(res.Err)
 	case res.Unmatched || o.unroutable[token]:
 		next.kind = wire.KindReleased
 	}

@@ -455,5 +455,5 @@ func (m *message) refuse(err error) {
 		return
 	}
 	l.s.outcomes.begin(m.token())
-	l.s.answer(m.token(), kernel.Result{Err: failure})
+	l.s.answer(m.token(), kernel.Result{Err: err})
 }

@@ -26,7 +26,7 @@ const protocol = "amqp10"
 
 const (
 	// compatibleVersion is the RabbitMQ version whose features the server has. Clients enable features by this version.
-	compatibleVersion = "4.2.0"
+	compatibleVersion = "4.3.0"
 
 	handleMax       = 255      // as in RabbitMQ
 	preAuthMaxFrame = 32 << 10 // fits the largest token

@@ -15,7 +15,7 @@ const priorityProperty = "rabbitmq:priority"
 // source is what a consumer reads.
 type source struct {
 	topic   string
-	quorum  bool // deliveries carry their count of failures
+	quorum  bool // deliveries carry their counts of earlier deliveries and failures
 	replays bool // the consumer reads the log, and deliveries carry their offset
 	filter  propertyFilter
 }

@@ -106,7 +106,7 @@ func TestRabbitmqadmin(t *testing.T) {
 		{"list permissions", "tool-user"},
 		{"list nodes name running", "True"},
 		{"list connections", "No items"},
-		{"show overview", "4.2"},
+		{"show overview", "4.3"},
 		{"export " + file, "Exported"},
 		{"import " + file, "Uploaded"},
 		{"-V tool delete binding source=x destination_type=queue destination=q properties_key=a.#", "binding deleted"},

@@ -231,6 +231,7 @@ func (c *client) setPolicy(kind string, definition amqp.Table) (string, error) {
 
 // describe formats a delivery without the wall-clock times in x-death.
 func describe(d amqp.Delivery) string {
+	excludeHeaders(d.Headers)
 	deaths, _ := d.Headers["x-death"].([]any)
 	for _, death := range deaths {
 		if table, ok := death.(amqp.Table); ok && table["time"] != nil {

@@ -21,6 +21,23 @@ func (g *generator) excludeSettings(chosen amqp.Table) {
 	}
 }
 
+func (g *generator) excludePriority(priority uint8) uint8 {
+	// A quorum queue of RabbitMQ 4.2 has two priorities, whereas those of 4.3 and Trivium have 32. Both treat a
+	// priority of 4 like a missing one, which is what the library sends for 0.
+	if g.quorum {
+		return min(priority, 1) * 4
+	}
+	return priority
+}
+
+func excludeHeaders(headers amqp.Table) {
+	// RabbitMQ 4.2 lacks x-acquired-count. Every requeue of these sequences is a failure, so a count that differs from
+	// x-delivery-count stays in the comparison.
+	if headers["x-acquired-count"] == headers["x-delivery-count"] {
+		delete(headers, "x-acquired-count")
+	}
+}
+
 func (c *client) countsDiffer() bool {
 	// A stream reports a delayed message count and no consumers.
 	return c.arguments["x-queue-type"] == "stream"

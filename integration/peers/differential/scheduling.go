@@ -85,7 +85,7 @@ func (g *generator) maybePrioritize(percent int) {
 	}
 }
 
-func (g *generator) priority() uint8 { return pick[uint8](g, 0, 0, 1, 4, 5, 9, 200) }
+func (g *generator) priority() uint8 { return g.excludePriority(pick[uint8](g, 0, 0, 1, 4, 5, 9, 200)) }
 
 func (g *generator) publishPrioritized() {
 	g.published++

@@ -133,10 +133,21 @@ func TestMessagePriority(t *testing.T) {
 }
 
 func TestQuorumQueuePriority(t *testing.T) {
+	ownOnly(t) // the rules are those of RabbitMQ 4.3
 	t.Parallel()
 	q := newTestQueue(t, shared, args{"x-queue-type": "quorum"})
-	q.publish("abcVWXYZ", 0, 4, 0, 5, 9, 5, 255, 5)
-	q.drain("VWaXYbZc")
+	q.publish("abcdef", 1, 2, 5, 6, 9, 31)
+	q.drain("fedcba")
+
+	// The library sends no priority for 0, so that stands for a missing one, which is 4. 255 counts as 31.
+	q.publish("abcdefgh", 0, 3, 4, 5, 31, 255, 1, 0)
+	q.drain("efdachbg")
+
+	q.publish("a", 1)
+	must(t, q.get("a").Nack(false, true))
+	q.publish("b", 31)
+	q.awaitReady(2)
+	q.drain("a'b")
 }
 
 func TestRequeuedMessageKeepsItsPriority(t *testing.T) {

@@ -36,6 +36,30 @@ func TestDeliveryCount(t *testing.T) {
 	}
 }
 
+// With delayed retry, a nack is no failure, so only x-acquired-count tells a consumer when to give up.
+func TestAcquiredCountHasAllRedeliveries(t *testing.T) {
+	ownOnly(t) // it is new in RabbitMQ 4.3
+	ch, q := newChannel(t), name("quorum")
+	_, err := ch.QueueDeclare(q, true, false, false, false,
+		args{"x-queue-type": "quorum", "x-delayed-retry-type": "all", "x-delayed-retry-min": 20})
+	must(t, err)
+	must(t, ch.Publish("", q, false, false, amqp091.Publishing{Headers: args{"x-acquired-count": 77}}))
+	deliveries, err := ch.Consume(q, "", false, false, false, false, nil)
+	must(t, err)
+
+	for i, want := range [][2]any{{nil, nil}, {int64(1), nil}, {int64(2), nil}, {int64(3), nil}, {int64(4), int64(1)}} {
+		d := harness.Receive(t, deliveries)
+		if got := [2]any{d.Headers["x-acquired-count"], d.Headers["x-delivery-count"]}; got != want {
+			t.Errorf("x-acquired-count and x-delivery-count of delivery %d: got %v, want %v", i+1, got, want)
+		}
+		if i < 3 {
+			must(t, d.Nack(false, true))
+		} else {
+			must(t, d.Reject(true))
+		}
+	}
+}
+
 // Streams refuse the same operations as in RabbitMQ.
 func TestStreamRefusals(t *testing.T) {
 	for what, tc := range map[string]struct {

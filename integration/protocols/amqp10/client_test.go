@@ -1,5 +1,5 @@
 // Package amqp10 tests the AMQP 1.0 front-end with Azure's Go client against the real binary. The expected
-// values are those of the standard and of RabbitMQ 4.2.
+// values are those of the standard and of RabbitMQ 4.2 and 4.3.
 package amqp10
 
 import (

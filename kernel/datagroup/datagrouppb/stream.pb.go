@@ -1045,6 +1045,7 @@ type ConsumerAck struct {
 	Partition     int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
 	First         int64                  `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
 	Last          int64                  `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	Due           int64                  `protobuf:"varint,5,opt,name=due,proto3" json:"due,omitempty"` // Unix milliseconds; 0 for none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1103,6 +1104,13 @@ func (x *ConsumerAck) GetFirst() int64 {
 func (x *ConsumerAck) GetLast() int64 {
 	if x != nil {
 		return x.Last
+	}
+	return 0
+}
+
+func (x *ConsumerAck) GetDue() int64 {
+	if x != nil {
+		return x.Due
 	}
 	return 0
 }
@@ -1794,7 +1802,7 @@ type ConsumerEvent_Paused struct {
 }
 
 type ConsumerEvent_Active struct {
-	Active bool `protobuf:"varint,9,opt,name=active,proto3,oneof"` // the consumer has become the single active consumer, or was preempted
+	Active bool `protobuf:"varint,9,opt,name=active,proto3,oneof"` // the consumer has become the single active consumer, or a standby
 }
 
 func (*ConsumerEvent_Reply) isConsumerEvent_Event() {}
@@ -2118,12 +2126,13 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x06action\x18\f \x01(\x0e2!.trivium.datagroup.ConsumerActionH\x00R\x06action\x12/\n" +
 	"\x06recall\x18\r \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x06recallB\x06\n" +
 	"\x04callB\v\n" +
-	"\t_capacity\"o\n" +
+	"\t_capacity\"\x81\x01\n" +
 	"\vConsumerAck\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x03R\x05first\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x03R\x04last\"B\n" +
+	"\x04last\x18\x04 \x01(\x03R\x04last\x12\x10\n" +
+	"\x03due\x18\x05 \x01(\x03R\x03due\"B\n" +
 	"\fConsumerAcks\x122\n" +
 	"\x04acks\x18\x01 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\"\xe1\x01\n" +
 	"\bQoS2Call\x124\n" +

@@ -207,7 +207,7 @@ func (l *Leader) markConsumed(c *consumer) error {
 // Commit implements datagroup.Consumer.
 func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
-		c.Settle(a.Outcome, a.Partition, a.First, a.Last)
+		c.SettleAck(a)
 	}
 	return c.l.store.SyncAcks(ctx, c.Consumer)
 }

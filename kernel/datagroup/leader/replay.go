@@ -178,6 +178,9 @@ func (r *replayReader) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	}
 }
 
+// SettleAck implements datagroup.Consumer.
+func (r *replayReader) SettleAck(a kernel.Ack) { r.Settle(a.Outcome, a.Partition, a.First, a.Last) }
+
 // Commit implements datagroup.Consumer.
 func (r *replayReader) Commit(_ context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {

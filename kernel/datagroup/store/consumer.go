@@ -104,15 +104,20 @@ func (c *Consumer) applyCapacity(n int) {
 // Settle settles the records first..last of a partition that the consumer holds;
 // any it does not hold are ignored. Never blocks.
 func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
-	if first > last {
+	c.SettleAck(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+}
+
+// SettleAck is Settle for an ack that may have a due time.
+func (c *Consumer) SettleAck(a kernel.Ack) {
+	if a.First > a.Last {
 		return
 	}
 
 	c.mu.Lock()
-	if n := len(c.acks); n > 0 && continues(&c.acks[n-1], o, partition, first) {
-		c.acks[n-1].Last = last
+	if n := len(c.acks); n > 0 && c.acks[n-1].IsContinuedBy(&a) {
+		c.acks[n-1].Last = a.Last
 	} else {
-		c.acks = append(c.acks, kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+		c.acks = append(c.acks, a)
 	}
 
 	enlist := !c.queued
@@ -122,11 +127,6 @@ func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	if enlist {
 		c.shard.enlist(c)
 	}
-}
-
-// continues reports whether an ack that begins at first can be joined to a.
-func continues(a *kernel.Ack, o kernel.Outcome, partition int32, first int64) bool {
-	return a.Last+1 == first && a.Outcome == o && a.Partition == partition
 }
 
 // fetch takes the queued requests. The acks are valid until the next fetch.

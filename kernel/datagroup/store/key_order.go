@@ -112,7 +112,7 @@ func (s *shard) readWindowKeys(sg *shareGroup, w *window, budget int) {
 		case err != nil: // no record may overtake one whose key is unknown
 			s.unreadable(sg, &Consumer{pull: true}, w, next, next, err, s.clock.mono())
 		case v != nil && v.Offset == next:
-			level := 0
+			level := sg.policy.DefaultLevel
 			if sg.mayPrioritize(w) {
 				level = sg.levelOf(v)
 			}

@@ -119,10 +119,10 @@ func (s *shard) reviewClaims(sg *shareGroup) {
 	}
 }
 
-// keepsOrder reports whether later records must wait for the unclaimed ones. Under a retry policy,
-// reserving a record would end its delay.
+// keepsOrder reports whether later records must wait for the unclaimed ones. If records may be
+// delayed, reserving one would end its delay.
 func (sg *shareGroup) keepsOrder() bool {
-	return sg.policy.SingleActive || sg.policy.OrderBy != "" || sg.policy.Retry.Enabled()
+	return sg.policy.SingleActive || sg.policy.OrderBy != "" || sg.mayDelay()
 }
 
 // reserveUnclaimed gives the unclaimed records to an internal consumer, shareGroup.reserver, which holds them on behalf

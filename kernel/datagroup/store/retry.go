@@ -23,7 +23,8 @@ func retryPolicy(r kernel.DelayedRetry) sharegroup.RetryPolicy {
 	}
 }
 
-// mayDelay reports whether the group can have delayed records. They remain after their policy is removed.
+// mayDelay reports whether the group can have delayed records. They remain after their policy is removed, and a
+// consumer can delay a record without a policy.
 func (sg *shareGroup) mayDelay() bool {
 	return sg.policy.Retry.Enabled() || slices.ContainsFunc(sg.windows, func(w *window) bool {
 		return w.HasRetries() || w.Delayed() > 0

@@ -324,6 +324,7 @@ func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
 		First:    a.First,
 		Last:     a.Last,
 		Outcome:  outcomes[a.Outcome],
+		Due:      a.Due,
 	}
 	if a.Outcome == kernel.Abandon {
 		ack.Reason = sharegroup.Abandoned
@@ -335,6 +336,9 @@ func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
 	}
 
 	c.countOutcome(a)
+	if a.Due != 0 { // a group without delayed retry has no timer yet
+		s.updateEnforcement(c.share)
+	}
 	if a.Outcome.IsFinal() {
 		c.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
@@ -769,6 +773,9 @@ func (s *shard) addConsumer(sg *shareGroup, id sharegroup.ConsumerID, opt kernel
 	s.subscribe(sg)
 	s.queue(sg)
 	sg.publish() // Leave and Stats count it from now on
+	if c.Activity() == kernel.Standby {
+		kernel.ReportRole(to, false)
+	}
 	return c
 }
 

@@ -33,20 +33,14 @@ func (sg *shareGroup) publishActive() {
 	if old := sg.stat.active.Load(); old != c {
 		sg.stat.active.Store(c)
 		if old != nil && sg.consumers[old.id] == old { // it keeps the role if the term has ended
-			old.setActive(false)
+			kernel.ReportRole(old.to, false)
 		}
 		if c != nil {
-			c.setActive(true)
+			kernel.ReportRole(c.to, true)
 		}
 	}
 
 	if sg.stat.singleActive.Load() != sg.policy.SingleActive {
 		sg.stat.singleActive.Store(sg.policy.SingleActive)
-	}
-}
-
-func (c *Consumer) setActive(active bool) {
-	if to, ok := c.to.(kernel.RoleReceiver); ok {
-		to.SetActive(active)
 	}
 }

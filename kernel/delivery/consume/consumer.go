@@ -61,6 +61,12 @@ func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	c.Consumer.Settle(o, partition, first, last)
 }
 
+// SettleAck implements datagroup.Consumer.
+func (c *Consumer) SettleAck(a kernel.Ack) {
+	countSettled(c.counters, a.Outcome, a.First, a.Last)
+	c.Consumer.SettleAck(a)
+}
+
 // Commit implements datagroup.Consumer.
 func (c *Consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {

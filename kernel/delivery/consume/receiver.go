@@ -49,6 +49,9 @@ func (r *countingReceiver) Admit(records, bytes int) bool {
 	return !ok || a.Admit(records, bytes)
 }
 
+// SetActive implements kernel.RoleReceiver.
+func (r *countingReceiver) SetActive(active bool) { kernel.ReportRole(r.Receiver, active) }
+
 // Bound implements kernel.QoS2Receiver.
 func (r *countingReceiver) Bound(packetIDs []uint16, err error) {
 	if to, ok := r.Receiver.(kernel.QoS2Receiver); ok {

@@ -68,7 +68,7 @@ func ToJSON(v *kernel.View, topic string) (exchange, key string, properties map[
 	}
 
 	if len(p.Headers) > maxJSONHeaders {
-		p.Headers = fieldtable.AppendBoolField(truncateTable(slices.Clone(p.Headers), maxJSONHeaders, ""), HeaderDropped, true)
+		p.Headers = fieldtable.AppendBoolField(truncateTable(slices.Clone(p.Headers), maxJSONHeaders, nil), HeaderDropped, true)
 	}
 	if p.Has(HasHeaders) {
 		if t, err := fieldtable.Read(p.Headers); err == nil {

@@ -260,6 +260,8 @@ var table = []Setting{
 		},
 	},
 	{Name: "target-group-size", flags: policyOnly | byPolicies | hint},
+	{Name: "consumer-disconnected-timeout", flags: policyOnly | byPolicies | hint},
+	{Name: "member-placement-tag", flags: policyOnly | byPolicies | hint},
 	{Name: "ha-mode", flags: policyOnly | byPolicies | hint},
 	{Name: "ha-params", flags: policyOnly | byPolicies | hint},
 	{Name: "ha-sync-mode", flags: policyOnly | byPolicies | hint},

@@ -22,6 +22,7 @@ const (
 type Error struct {
 	Condition   Symbol
 	Description string
+	Info        Map // may be nil; its encoding must be shorter than maxDescription
 }
 
 func (e *Error) Error() string { return string(e.Condition) + ": " + e.Description }
@@ -34,8 +35,16 @@ func (e *Error) Value() Value {
 	if e == nil {
 		return nil
 	}
-	description := e.Description[:min(len(e.Description), maxDescription)]
-	return Composite(KindError, e.Condition, strings.ToValidUTF8(description, "?"))
+	if e.Info == nil {
+		return Composite(KindError, e.Condition, shorten(e.Description, maxDescription))
+	}
+	info := Value(Append(nil, e.Info))
+	return Composite(KindError, e.Condition, shorten(e.Description, maxDescription-len(info)), info)
+}
+
+// shorten returns valid UTF-8 of at most n bytes.
+func shorten(text string, n int) string {
+	return strings.ToValidUTF8(text[:min(len(text), max(n, 0))], "?")
 }
 
 // SASLInit selects a mechanism (section 5.3.3.2).
@@ -172,6 +181,7 @@ type Flow struct {
 	Handle, DeliveryCount, LinkCredit Optional
 	Available                         Optional
 	Drain, Echo                       bool
+	Properties                        Value // of the link; Parse does not set them
 }
 
 // Parse decodes the fields.
@@ -203,7 +213,13 @@ func (p *Flow) AppendFrame(b []byte, channel uint16) []byte {
 	b = appendOptional(b, p.LinkCredit)
 	b = appendOptional(b, p.Available)
 	b = AppendBool(b, p.Drain)
-	return EndFrame(EndList(b, list, 9), frame)
+	if p.Properties == nil {
+		return EndFrame(EndList(b, list, 9), frame)
+	}
+
+	b = AppendBool(b, p.Echo)
+	b = AppendValue(b, p.Properties)
+	return EndFrame(EndList(b, list, 11), frame)
 }
 
 func appendOptional(b []byte, o Optional) []byte {
@@ -285,14 +301,18 @@ func (p *Disposition) AppendFrame(b []byte, channel uint16) []byte {
 	return EndFrame(EndList(b, list, 5), frame)
 }
 
-// Modified is the delivery outcome "modified" (section 3.4.5), without its annotations.
-type Modified struct{ Failed, Undeliverable bool }
+// Modified is the delivery outcome "modified" (section 3.4.5).
+type Modified struct {
+	Failed, Undeliverable bool
+	Annotations           Value // a map
+}
 
 // Parse decodes the fields.
 func (p *Modified) Parse(v Value) error {
 	f := fields{v.List()}
 	p.Failed = f.bool()
 	p.Undeliverable = f.bool()
+	p.Annotations = f.table()
 	return f.err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -180,7 +181,8 @@ func (s *amqpSource) Alone() bool { return s.alone }
 
 func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
 	m := &shovel.Message{Topic: s.queue, Receipt: d.DeliveryTag, Redelivered: d.Redelivered, Independent: !s.stream}
-	delete(d.Headers, "x-delivery-count") // it describes this delivery
+	delete(d.Headers, amqpmessage.HeaderAcquiredCount) // the counts describe this delivery
+	delete(d.Headers, amqpmessage.HeaderDeliveryCount)
 	if s.stream {
 		offset, ok := d.Headers[headerStreamOffset].(int64)
 		if !ok {

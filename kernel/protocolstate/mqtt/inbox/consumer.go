@@ -216,6 +216,9 @@ func (c *consumer) Credit(n int) {
 	c.wake()
 }
 
+// SettleAck implements datagroup.Consumer. MQTT has no ack with a due time.
+func (c *consumer) SettleAck(a kernel.Ack) { c.Settle(a.Outcome, a.Partition, a.First, a.Last) }
+
 // Settle implements datagroup.Consumer.
 func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	c.inboxSet.mu.Lock()

@@ -15,12 +15,13 @@ import com.rabbitmq.client.amqp.Message;
 import com.rabbitmq.client.amqp.Publisher;
 import com.rabbitmq.client.amqp.Requester;
 import com.rabbitmq.client.amqp.impl.AmqpEnvironmentBuilder;
+import java.time.Instant;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 
 /**
- * Makes the calls of RabbitMQ's Java client, and expects what RabbitMQ 4.2 answers. The argument is
+ * Makes the calls of RabbitMQ's Java client, and expects what RabbitMQ 4.3 answers. The argument is
  * HOST:PORT. The user "limited" must have no permissions in the default tenant.
  */
 public final class RabbitMQClient {
@@ -42,6 +43,7 @@ public final class RabbitMQClient {
         Checks checks = new Checks();
         checks.run("queues, exchanges and bindings", client::topology);
         checks.run("outcomes of deliveries", client::outcomes);
+        checks.run("delayed retry", client::delayedRetry);
         checks.run("a burst through a length limit", client::burst);
         checks.run("pause", client::pause);
         checks.run("stream offsets and filters", client::stream);
@@ -102,12 +104,32 @@ public final class RabbitMQClient {
         next(deliveries).context().requeue();
         Delivery again = next(deliveries);
         equal("delivery-count after a requeue", again.message().deliveryCount(), 0L);
-        equal("x-delivery-count", again.message().annotation("x-delivery-count"), 1L);
+        equal("x-acquired-count", again.message().annotation("x-acquired-count"), 1L);
+        equal("it has x-delivery-count", again.message().hasAnnotation("x-delivery-count"), false);
 
         again.context().discard();
         Message letter = next(deliveries).message();
         equal("ID of the dead letter", letter.messageIdAsLong(), 7L);
         equal("its delivery-count", letter.deliveryCount(), 1L);
+    }
+
+    private void delayedRetry() throws Exception {
+        management.queue("retried").type(Management.QueueType.QUORUM).declare();
+        Publisher publisher = publisher("retried");
+        publish(publisher, publisher.message());
+        BlockingQueue<Delivery> deliveries = new LinkedBlockingQueue<>();
+        consumer("retried", deliveries).build();
+
+        Delivery delivery = next(deliveries);
+        for (boolean failed : new boolean[] {false, true}) {
+            Instant due = Instant.ofEpochMilli(System.currentTimeMillis() + 1000);
+            delivery.context().delayedRetry(due, failed);
+            delivery = next(deliveries);
+            equal("the retry is early", Instant.now().isBefore(due), false);
+        }
+        equal("x-acquired-count", delivery.message().annotation("x-acquired-count"), 2L);
+        equal("x-delivery-count", delivery.message().annotation("x-delivery-count"), 1L);
+        equal("delivery-count", delivery.message().deliveryCount(), 1L);
     }
 
     private void burst() throws Exception {
