@@ -224,6 +224,7 @@ func (op PutShareGroup) apply(s *State, res *Result) error {
 	g.Created = s.revision
 	if old, ok := s.ShareGroup(g.Topic, g.Address.Group); ok {
 		g.Created = old.Created
+		g.Purges = max(g.Purges, old.Purges)
 	}
 	s.putGroup(&g)
 	return res.changed(PutShareGroup{g})

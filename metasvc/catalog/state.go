@@ -30,6 +30,9 @@ type ShareGroup struct {
 	Arguments []kernel.Argument
 	// Paused stops delivery.
 	Paused bool
+	// Purges counts the purges of a queue while its tenant had a delay topic. A message that was scheduled for the queue
+	// at a lower count is discarded. PutShareGroup never lowers it.
+	Purges uint64
 	// Queue is set when the group was declared as a queue under its share address. The
 	// declaration of a queue's own group is in the topic.
 	Queue *kernel.Queue

@@ -2137,6 +2137,7 @@ type Group struct {
 	Creator       []byte                      `protobuf:"bytes,10,opt,name=creator,proto3" json:"creator,omitempty"`
 	Paused        bool                        `protobuf:"varint,20,opt,name=paused,proto3" json:"paused,omitempty"`
 	Arguments     []*Argument                 `protobuf:"bytes,21,rep,name=arguments,proto3" json:"arguments,omitempty"`
+	Purges        uint64                      `protobuf:"varint,22,opt,name=purges,proto3" json:"purges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2253,6 +2254,13 @@ func (x *Group) GetArguments() []*Argument {
 		return x.Arguments
 	}
 	return nil
+}
+
+func (x *Group) GetPurges() uint64 {
+	if x != nil {
+		return x.Purges
+	}
+	return 0
 }
 
 // Route takes its tenant, name and topic from the address of its group.
@@ -4144,7 +4152,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bdeclarer\x18\a \x01(\fR\bdeclarer\x12\x1a\n" +
 	"\bimplicit\x18\t \x01(\bR\bimplicit\x12\x17\n" +
 	"\aby_rule\x18\n" +
-	" \x01(\bR\x06byRuleJ\x04\b\b\x10\t\"\xc1\x03\n" +
+	" \x01(\bR\x06byRuleJ\x04\b\b\x10\t\"\xd9\x03\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12;\n" +
 	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x14\n" +
@@ -4159,7 +4167,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\acreator\x18\n" +
 	" \x01(\fR\acreator\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\bR\x06paused\x127\n" +
-	"\targuments\x18\x15 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xc1\x01\n" +
+	"\targuments\x18\x15 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
+	"\x06purges\x18\x16 \x01(\x04R\x06purges\"\xc1\x01\n" +
 	"\x05Route\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x1a\n" +
 	"\btemplate\x18\x02 \x01(\fR\btemplate\x12\x1f\n" +

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/delivery/delay/envelope"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -23,6 +24,7 @@ const (
 	placeSubscription = "subscription" // the log of shared MQTT subscriptions
 	placeSessions     = "sessions"     // the inbox of persistent MQTT sessions
 	placeDelayed      = "delayed"      // a delayed exchange
+	placeScheduled    = "scheduled"    // a message that waits for a quorum queue or an MQTT topic
 )
 
 func copyMemory(fc *api.FoundCopy) int {
@@ -145,6 +147,9 @@ func (c *caller) describeCopy(found *status.Copy, truncate int) api.FoundCopy {
 	if found.Delayed != nil {
 		fc.Name = found.Delayed.Exchange
 		fc.Due = found.Delayed.Due
+		if found.Delayed.Kind != envelope.ToExchange {
+			fc.Kind, fc.Name = placeScheduled, found.Delayed.Keys[0]
+		}
 	}
 	if len(found.Names) > 0 {
 		fc.Name = found.Names[0].Name

@@ -102,6 +102,7 @@ func messageHeaders(req *api.PublishRequest) (list []kernel.Header, err error) {
 		{kernel.HeaderContentEncoding, strings.Join(req.ContentEncoding, ", ")}, // each line may name some of the codings
 		{"traceparent", req.TraceParent},
 		{"tracestate", req.TraceState},
+		{kernel.HeaderDeliveryTime, req.DeliveryTime},
 	} {
 		name, value := header[0], header[1]
 		if value == "" {

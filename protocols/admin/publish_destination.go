@@ -75,6 +75,7 @@ type toMQTTTopic struct {
 	name, qos string
 	retain    bool
 	expiry    int64 // see parseExpiry
+	delay     time.Duration
 }
 
 func parseMQTTTopic(d *api.Destination, expiry int64) (destination, error) {
@@ -87,7 +88,9 @@ func parseMQTTTopic(d *api.Destination, expiry int64) (destination, error) {
 	case kernel.IsShare(name) || kernel.IsSystem(name):
 		return nil, kernel.Errorf(kernel.CodeInvalidName, topology.KindTopic, name, "the name is reserved")
 	}
-	return &toMQTTTopic{name, qos, valueOf(d.Retain), expiry}, nil
+
+	name, delay, err := kernel.CutDelay(name, valueOf(d.Retain))
+	return &toMQTTTopic{name, qos, valueOf(d.Retain), expiry, delay}, err
 }
 
 func (to *toMQTTTopic) address() []string { return []string{"mqtt", to.name} }
@@ -116,7 +119,7 @@ func (to *toMQTTTopic) publish(p *publish.Publisher, m *rawMessage, wait func() 
 		Timestamp: kernel.Millis(),
 		Headers:   append(headers, m.headers...),
 	}
-	matched, err := p.Send(to.name, r, publish.Options{Retain: to.retain, ID: m.id}, 0)
+	matched, err := p.Send(to.name, r, publish.Options{Retain: to.retain, ID: m.id, Delay: to.delay}, 0)
 	if err != nil {
 		return false, err
 	}

@@ -140,6 +140,11 @@ func previewQueueDeletion(c *caller, req *api.ObjectPath) (*api.QueueDeletion, e
 		Messages:     unsettled(&q),
 		Consumers:    int(q.Stats.ConsumerCount),
 	}
+	if q.Address.IsOwn() && t.Queue != nil && t.Queue.Type == kernel.Quorum {
+		waiting, known := c.delayedIn(t.Tenant)
+		d.MayHaveScheduled = waiting > 0 || !known
+	}
+
 	tenant, ok := c.s.broker.View.Tenant(t.Tenant)
 	if !ok || !deletes.Bindings || t.Kind != kernel.Plain {
 		return &d, nil

@@ -157,6 +157,7 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.Handle(r, api.GetVHost, getVHost)
 	rest.Handle(r, api.PutVHost, putVHost)
 	rest.Handle(r, api.DeleteVHost, deleteVHost)
+	rest.Handle(r, api.DiscardDelayed, discardDelayed)
 
 	// Users, roles and external identities.
 	rest.HandleList(r, api.ListUsers, listUsers)

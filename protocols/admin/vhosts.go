@@ -30,13 +30,44 @@ func (c *caller) measureVHosts(vhosts ...string) map[string]*vhostTotals {
 		sum.incomplete = sum.incomplete || q.Stats == nil
 	}
 
+	c.measureDelayed(all)
+	return all
+}
+
+// measureDelayed adds the messages that wait in the delay topics to the totals, which are by virtual host.
+func (c *caller) measureDelayed(all map[string]*vhostTotals) {
 	for _, t := range c.measureTopics(c.s.status.Topics(func(t *kernel.Topic) bool {
 		return t.Kind == kernel.Delay && all[t.Tenant] != nil
 	})) {
 		sum := all[t.Tenant]
 		sum.delayed, sum.incomplete = sum.delayed+t.Length(), sum.incomplete || t.Stats == nil
 	}
-	return all
+}
+
+// delayedIn returns how many messages wait in the delay topic of a virtual host. known is false if its leader did not answer.
+func (c *caller) delayedIn(vhost string) (n int64, known bool) {
+	var sum vhostTotals
+	c.measureDelayed(map[string]*vhostTotals{vhost: &sum})
+	return sum.delayed, !sum.incomplete
+}
+
+func discardDelayed(c *caller, req *api.TenantPath) (*api.DiscardedMessages, error) {
+	if !c.s.topology.HasTenant(req.VHost) {
+		return nil, rest.ErrNotFound
+	}
+	n, known := c.delayedIn(req.VHost)
+	if !known {
+		return nil, rest.Unavailable("nothing was discarded, because the leader that holds the messages did not count them")
+	}
+	if n == 0 {
+		return &api.DiscardedMessages{}, nil
+	}
+
+	if err := c.s.topology.DiscardDelayed(req.VHost); err != nil {
+		return nil, err
+	}
+	c.s.broker.Node.Discards.Add(kernel.DiscardPurged, n, kernel.DiscardSource{Tenant: req.VHost})
+	return &api.DiscardedMessages{Messages: n}, nil
 }
 
 // nonNil returns a slice that encodes as a JSON array even if it is empty.

@@ -74,6 +74,7 @@ func (c *conn) admitLargePublish() error {
 	if topic == "" {
 		return nil
 	}
+	topic, _, _ = kernel.CutDelay(topic, false) // publish reports the error
 	c.admitted = true
 	return c.awaitTurn(topic, size)
 }

@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -14,6 +15,10 @@ import (
 func (c *conn) convertWill(m *wire.Will) (*kernel.Will, error) {
 	if m == nil {
 		return nil, nil
+	}
+
+	if strings.HasPrefix(m.Topic, kernel.DelayedPrefix) {
+		return nil, newError(wire.TopicNameInvalid, "the topic of a will cannot begin with $delayed/; use the Will Delay Interval")
 	}
 
 	w := &kernel.Will{Topic: m.Topic, Delay: time.Duration(m.Delay) * time.Second, Retain: m.Retain}

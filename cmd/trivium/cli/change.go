@@ -64,6 +64,7 @@ var changes = map[string]change{
 	"identity restore":       {done: "Restored identity $1"},
 	"tenant create":          {done: "Created tenant $1", existed: "Updated tenant $1"},
 	"tenant delete":          {done: "Deleted tenant $1", count: countTenant},
+	"tenant purge-delayed":   {count: countDelayed},
 	"permission set":         {done: "Set the permissions of user $1 $in"},
 	"permission clear":       {done: "Removed the permissions of user $1 $in"},
 	"topic-permission set":   {done: "Set the topic permissions of user $1 for exchange $2 $in"},
@@ -133,7 +134,8 @@ func (a *app) confirmLoss(c *client, cmd *cobra.Command, declared change, name s
 	}
 
 	subject := fmt.Sprintf("%s '%s'", commandPath(cmd), name)
-	if declared.done == "" || strings.Contains(declared.done, "$in") {
+	isOfTenant := cmd.Parent().Name() == "tenant"
+	if (declared.done == "" && !isOfTenant) || strings.Contains(declared.done, "$in") {
 		subject += fmt.Sprintf(" in tenant '%s'", a.selectedTenant().VHost)
 	}
 	if err != nil {

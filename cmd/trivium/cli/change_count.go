@@ -20,13 +20,20 @@ var (
 )
 
 // loss is what a change discards: messages, and further records that could still be replayed.
-type loss struct{ messages, history int64 }
+type loss struct {
+	messages, history int64
+	scheduled         bool // scheduled messages may be discarded too, which a node counts only by tenant
+}
 
 func (l loss) String() string {
-	if l.history == 0 {
-		return messageCount(l.messages)
+	text := messageCount(l.messages)
+	if l.history > 0 {
+		text += " and a history of " + recordCount(l.history)
 	}
-	return messageCount(l.messages) + " and a history of " + recordCount(l.history)
+	if l.scheduled {
+		text += ", and any messages that are scheduled for it"
+	}
+	return text
 }
 
 // counter returns what a command would discard. at has the selected tenant and the command's first argument.
@@ -68,7 +75,6 @@ func countFields(get func(api.ObjectPath) api.Call, keeps func(json.RawMessage) 
 }
 
 var (
-	countPurged  = countFields(api.GetQueue.Call, nil, "messages_ready", "messages_delayed")
 	countTopic   = countFields(api.GetTopic.Call, nil, "messages")
 	countSettled = countFields(api.GetSettled.Call, nil, "records")
 	countSession = countFields(getSession, nil, "messages_ready", "messages_unacknowledged")
@@ -101,10 +107,26 @@ func countShovel(c *client, at api.ObjectPath) (loss, error) {
 func countQueue(c *client, at api.ObjectPath) (loss, error) {
 	var preview api.QueueDeletion
 	err := c.do(api.PreviewQueueDeletion.Call(at), &preview)
-	if !preview.DeletesTopic {
-		return loss{messages: preview.Messages}, err
+	l := loss{messages: preview.Messages, scheduled: preview.MayHaveScheduled}
+	if preview.DeletesTopic {
+		l.history = max(preview.LogMessages-preview.Messages, 0)
 	}
-	return loss{preview.Messages, max(preview.LogMessages-preview.Messages, 0)}, err
+	return l, err
+}
+
+func countPurged(c *client, at api.ObjectPath) (loss, error) {
+	l, err := countFields(api.GetQueue.Call, nil, "messages_ready", "messages_delayed")(c, at)
+	if err != nil {
+		return l, err
+	}
+	deletion, _ := countQueue(c, at) // the count above is still worth showing
+	l.scheduled = deletion.scheduled
+	return l, nil
+}
+
+func countDelayed(c *client, at api.ObjectPath) (loss, error) {
+	getTenant := func(at api.ObjectPath) api.Call { return api.GetVHost.Call(api.TenantPath{VHost: at.Name}) }
+	return countFields(getTenant, nil, "messages_delayed")(c, at)
 }
 
 // countExchange returns an error if the exchange may hold delayed messages, which a node counts only by tenant.
@@ -156,5 +178,8 @@ func countTenant(c *client, at api.ObjectPath) (loss, error) {
 	if err := cmp.Or(queuesErr, topicsErr, sessionsErr, retainedErr); err != nil {
 		return loss{}, errors.New(err.Error()) // not wrapped, because a 404 here does not mean that the tenant is missing
 	}
-	return loss{queued.messages + held.messages + retained.messages, max(logged.messages-queued.messages, 0)}, nil
+	return loss{
+		messages: queued.messages + held.messages + retained.messages,
+		history:  max(logged.messages-queued.messages, 0),
+	}, nil
 }

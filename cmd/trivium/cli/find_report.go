@@ -24,6 +24,7 @@ var kindTitles = map[string]string{
 	"subscription": "shared MQTT subscription",
 	"sessions":     "MQTT sessions",
 	"delayed":      "delayed exchange",
+	"scheduled":    "scheduled for",
 	"share":        "share group",
 	"kafka":        "Kafka group",
 	"replay":       "stream consumer",
@@ -58,7 +59,7 @@ func printCopies(w io.Writer, copies []foundCopy) error {
 			b.WriteByte('\n')
 		}
 		fmt.Fprintf(&b, "%s  %v", localTime(c.Arrived), placeText(c.Kind, c.Name))
-		if c.Kind != "delayed" && c.Kind != "sessions" {
+		if c.Due == 0 && c.Kind != "sessions" {
 			fmt.Fprintf(&b, ", partition %d, offset %d", c.Partition, c.Offset)
 		}
 

@@ -24,6 +24,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/cmd/trivium/pubsub"
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // serverFlags are the connection flags of pub and sub.
@@ -218,7 +219,7 @@ func needName(maxArgs int) cobra.PositionalArgs {
 const idempotencyKey = "idempotency-key"
 
 // httpHeaders are the headers that a publish over HTTP can have.
-var httpHeaders = []string{"content-type", "content-encoding", idempotencyKey, "traceparent", "tracestate"}
+var httpHeaders = []string{"content-type", "content-encoding", idempotencyKey, "traceparent", "tracestate", kernel.HeaderDeliveryTime}
 
 func pubCommand() *cobra.Command {
 	var server serverFlags
@@ -232,7 +233,9 @@ func pubCommand() *cobra.Command {
 			"a routing key (AMQP with --exchange) or a topic (MQTT, Kafka). The command succeeds once the\n" +
 			"broker has confirmed every message.\n\n" +
 			"Over HTTP, --to says what NAME is, and --header sets Content-Type, Content-Encoding,\n" +
-			"Idempotency-Key, traceparent or tracestate.",
+			"Idempotency-Key, traceparent, tracestate or x-opt-delivery-time.\n\n" +
+			"With --delay, a message to an MQTT topic is published to $delayed/SECONDS/NAME, and all subscribers\n" +
+			"get it later. Any other message gets an x-opt-delivery-time, for which only quorum queues wait.",
 		Example: "  trivium pub orders '{\"id\": 1}'\n" +
 			"  trivium pub -p mqtt sensors/kitchen/temp 21.5\n" +
 			"  seq 1000 | trivium pub -p kafka events --key user-7\n" +
@@ -248,6 +251,9 @@ func pubCommand() *cobra.Command {
 			}
 
 			to.Name = args[0]
+			if err := applyDelay(cmd, server.Protocol, &to); err != nil {
+				return err
+			}
 			to.QueueUndeclared = func() {
 				fmt.Fprintf(cmd.ErrOrStderr(),
 					"No client has declared the queue %q. If queues.auto_create allows it, the first publish creates it.\n"+
@@ -315,11 +321,36 @@ func pubCommand() *cobra.Command {
 	f.StringArrayVarP(&headers, "header", "H", nil, "`NAME=VALUE` header or MQTT user property; may be repeated")
 	f.StringVar(&to.Kind, "to", pubsub.ToQueue, "HTTP: `kind` of NAME: queue, mqtt or kafka")
 	f.StringVar(&to.Expiry, "expiry", "", "HTTP: `duration` after which the message expires, such as 30s")
+	durationVar(f, &to.Delay, "delay", 0, "deliver each message this much later; not over Kafka")
 	f.StringVarP(&to.Exchange, "exchange", "e", "", "AMQP: publish to this exchange; an unroutable message is an error")
 	f.Uint8VarP(&to.QoS, "qos", "q", 1, "MQTT: QoS `level`")
 	f.BoolVar(&to.Retain, "retain", false, "MQTT: publish a retained message")
 	f.StringVarP(&to.Key, "key", "k", "", "Kafka: record key")
 	return cmd
+}
+
+// applyDelay checks --delay. For an MQTT topic, it moves the delay into the name.
+func applyDelay(cmd *cobra.Command, protocol string, to *pubsub.Target) error {
+	if protocol == pubsub.HTTP {
+		protocol = to.Kind
+	}
+
+	switch {
+	case !cmd.Flags().Changed("delay"):
+	case to.Delay < 0:
+		return usage("--delay must not be negative")
+	case protocol == pubsub.Kafka:
+		return usage("--delay does not work over Kafka, whose records are never held")
+	case protocol == pubsub.MQTT:
+		seconds := (to.Delay + time.Second - 1) / time.Second // rounded up, so that no message is early
+		to.Name, to.Delay = fmt.Sprintf("%s%d/%s", kernel.DelayedPrefix, seconds, to.Name), 0
+		if _, _, err := kernel.CutDelay(to.Name, to.Retain); err != nil {
+			return UsageError{err}
+		}
+	default:
+		fmt.Fprintln(cmd.ErrOrStderr(), "Only quorum queues wait for the delay. Any other target gets the message at once.")
+	}
+	return nil
 }
 
 // maxLine limits a line of standard input, in bytes.

@@ -159,8 +159,25 @@ func (a *app) tenantCommand() *cobra.Command {
 	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts",
 		a.listCommand("List tenants", whole(api.ListVHosts),
 			column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
-		), withRabbitMQForms(create, "add", "declare"), remove)
+			column{"delayed", "messages_delayed"},
+		), withRabbitMQForms(create, "add", "declare"), remove, a.purgeDelayed())
 	return withRabbitMQForms(cmd, "vhost")
+}
+
+func (a *app) purgeDelayed() *cobra.Command {
+	cmd := a.verb("purge-delayed NAME", "Discard all scheduled and delayed messages of a tenant", 1, 1,
+		func(c *client, args []string) error {
+			var discarded api.DiscardedMessages
+			if err := c.do(api.DiscardDelayed.Call(api.TenantPath{VHost: args[0]}), &discarded); err != nil {
+				return err
+			}
+			a.say("Discarded %s that waited in tenant '%s'.", messageCount(discarded.Messages), args[0])
+			return nil
+		})
+
+	cmd.Long = "Discard the messages that wait for their x-opt-delivery-time, under $delayed or in a delayed exchange.\n" +
+		"Messages that wait for a retry in their queue stay. The command also works during a disk alarm."
+	return cmd
 }
 
 func (a *app) permissionCommand() *cobra.Command {

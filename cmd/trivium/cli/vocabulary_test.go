@@ -43,6 +43,7 @@ var actions = map[string]string{
 	"role":           "tags",
 	"rule":           "allow deny test",
 	"shovel":         "start stop",
+	"tenant":         "purge-delayed",
 	"tiered-storage": "relocate status",
 	"topic":          "alter delete-settled receive-mqtt search",
 	"transaction":    "abort",

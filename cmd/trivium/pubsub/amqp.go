@@ -133,6 +133,9 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 			return confirmed, err
 		}
 
+		if to.Delay > 0 {
+			headers[headerDeliveryTime] = to.deliveryTime()
+		}
 		m := amqp.Publishing{Body: payload, Headers: headers, DeliveryMode: amqp.Persistent}
 		confirm, err := c.PublishWithDeferredConfirm(to.Exchange, to.Name, to.Exchange != "", false, m)
 		if err != nil {

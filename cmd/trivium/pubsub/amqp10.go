@@ -114,6 +114,9 @@ func publishAMQP10(ctx context.Context, s *Server, to *Target, payloads <-chan [
 		}
 
 		m := &amqp10.Message{Header: durableHeader(), ApplicationProperties: headers, Data: [][]byte{payload}}
+		if to.Delay > 0 {
+			m.Annotations = amqp10.Annotations{headerDeliveryTime: to.deliveryTime()}
+		}
 		receipt, err := sender.SendWithReceipt(ctx, m, nil)
 		if err != nil {
 			return confirmed, err

@@ -64,6 +64,9 @@ func publishHTTP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		for _, h := range to.Headers {
 			req.Header.Set(h[0], h[1])
 		}
+		if to.Delay > 0 {
+			req.Header.Set(headerDeliveryTime, strconv.FormatInt(to.deliveryTime(), 10))
+		}
 
 		routed, err := post(transport, req)
 		if err != nil {

@@ -115,12 +115,20 @@ type Target struct {
 	QoS      byte   // MQTT and HTTP
 	Retain   bool   // MQTT and HTTP
 	Key      string // Kafka and HTTP
+	// Delay, if it is above 0, gives each message an x-opt-delivery-time. It is for AMQP and HTTP.
+	Delay time.Duration
 	// QueueUndeclared, if not nil, is called after an AMQP publish to a queue that no client has declared. Such a queue
 	// is missing, or is provisional: an earlier publish has created it automatically.
 	QueueUndeclared func()
 	// Blocked, if not nil, is called on another goroutine when the broker makes the publisher wait.
 	Blocked func(reason string)
 }
+
+// headerDeliveryTime is the header or annotation for Target.Delay, as in RabbitMQ 4.4.
+const headerDeliveryTime = "x-opt-delivery-time"
+
+// deliveryTime returns the value of headerDeliveryTime for a message that is published now.
+func (t *Target) deliveryTime() int64 { return time.Now().Add(t.Delay).UnixMilli() + 1 }
 
 // Publish sends each payload until the channel is closed, and returns how many the broker
 // has confirmed. It stops at the first failure.

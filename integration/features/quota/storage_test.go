@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/eclipse/paho.golang/paho"
 	mqtt "github.com/eclipse/paho.mqtt.golang"
@@ -139,6 +140,11 @@ func TestEverythingThatATenantStoresCounts(t *testing.T) {
 			harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false,
 				amqp.Table{"x-delayed-type": "fanout"}))
 			fill(t, ch, "x", "", amqp.Publishing{Headers: amqp.Table{"x-delay": int32(3_600_000)}})
+		},
+		"scheduled messages": func(t *testing.T, _ tenant, ch *amqp.Channel) {
+			_, err := ch.QueueDeclare("jobs", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+			harness.Must(t, err)
+			fill(t, ch, "", "jobs", amqp.Publishing{Headers: amqp.Table{"x-opt-delivery-time": time.Now().Add(time.Hour)}})
 		},
 		"offline session": func(t *testing.T, v tenant, ch *amqp.Channel) {
 			persistent := func(o *mqtt.ClientOptions) { o.SetClientID("device").SetCleanSession(false) }

@@ -248,6 +248,8 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 			return broken(accounting, "a message is changed", "with %d bytes, want %d", len(got.body), m.size())
 		case m.to.exchange == later && got.received.Sub(m.sent) < publishDelay-10*time.Millisecond:
 			return broken(accounting, "a delayed message is early", "after %v, want %v", got.received.Sub(m.sent), publishDelay)
+		case got.received.Before(earliest(d, a)):
+			return broken(accounting, "a scheduled message is early", "%v early", earliest(d, a).Sub(got.received))
 		case got.attachment >= 0 &&
 			l.isDenied(l.attachments[got.attachment].user, readQueue+d.name, period{m.during.from, got.held.from}, period.covers):
 			return broken(access, "a denied consumer receives a message", "to a user who may not read it")
@@ -276,6 +278,18 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 			requeued, limit)
 	}
 	return nil
+}
+
+// earliest returns the time before which a destination must not deliver a scheduled message, or the zero time.
+func earliest(d *destination, a *arrival) time.Time {
+	isQuorumQueue := d.arguments["delivery-limit"] != nil && d.log == nil && d.created < a.during.from
+	switch {
+	case a.schedule == byTopic:
+		return a.sent.Add(time.Second)
+	case a.schedule == byHeader && isQuorumQueue && a.source == nil:
+		return time.UnixMilli(a.deliveryTime())
+	}
+	return time.Time{}
 }
 
 // mayRepeat reports whether a destination delivers at least once, whatever its clients do.

@@ -117,11 +117,11 @@ func (p *mqttPublisher) publish(ctx context.Context, messages []*message) error 
 	var packets []byte
 	for i, m := range messages {
 		frame := p.frame(m, uint16(i+1))
-		if alias, ok := p.aliases[m.to.key]; ok {
+		if alias, ok := p.aliases[m.mqttTopic()]; ok {
 			frame.Alias, frame.Topic = alias, nil
 		} else if p.Version == wire.V5 {
 			frame.Alias = uint16(len(p.aliases) + 1)
-			p.aliases[m.to.key] = frame.Alias
+			p.aliases[m.mqttTopic()] = frame.Alias
 		}
 		packets, _, _ = frame.Append(packets)
 	}
@@ -138,7 +138,7 @@ func (c *mqttClient) frame(m *message, id uint16) wire.Frame {
 		QoS:        m.qos,
 		Retain:     m.retain,
 		ID:         id,
-		Topic:      []byte(m.to.key),
+		Topic:      []byte(m.mqttTopic()),
 		Payload:    []byte(m.body()),
 		Properties: m.properties().toMQTT(),
 	}
@@ -148,6 +148,9 @@ func (c *mqttClient) frame(m *message, id uint16) wire.Frame {
 	}
 	if m.manner == twice {
 		frame.Properties = wire.AppendUser(frame.Properties, deduplicationHeader, m.id)
+	}
+	if m.schedule == byHeader {
+		frame.Properties = wire.AppendUser(frame.Properties, deliveryTimeHeader, fmt.Sprint(m.deliveryTime()))
 	}
 	return frame
 }

@@ -43,6 +43,17 @@ const (
 // publishDelay is the delay of each message for the delayed exchange.
 const publishDelay = 300 * time.Millisecond
 
+// A schedule says how a publisher asks for a later delivery.
+type schedule string
+
+const (
+	atOnce   schedule = ""
+	byHeader schedule = "with x-opt-delivery-time" // for quorum queues, after publishDelay
+	byTopic  schedule = "under $delayed"           // for all destinations, after a second
+)
+
+const deliveryTimeHeader = "x-opt-delivery-time"
+
 // A publication says who publishes where, and how. Equal publications use the same connection.
 type publication struct {
 	node     int
@@ -57,6 +68,7 @@ type publication struct {
 	retain   bool
 	ttl      int // milliseconds; 0 is none. MQTT rounds up to a second
 	priority uint8
+	schedule schedule
 }
 
 // publication draws a publication, often one that a client has made before.
@@ -166,7 +178,31 @@ func (g *generator) vary(p *publication) {
 	if p.protocol == amqp091 && g.often("priorities") {
 		p.priority = pick[uint8](g, 1, 9)
 	}
+	if p.padding%4 == 1 { // it is random, and a draw of its own would change the plans that find the planted faults
+		p.schedule = p.possibleSchedule()
+	}
 }
+
+// possibleSchedule returns how a publication can ask for a later delivery.
+func (p publication) possibleSchedule() schedule {
+	switch {
+	case p.protocol.isMQTT() && p.to.exchange == mqttExchange:
+		return byTopic
+	case p.protocol == kafka, p.protocol == mqtt3, p.manner == resent, p.to.exchange == later:
+		return atOnce
+	}
+	return byHeader
+}
+
+// mqttTopic returns the topic name in the PUBLISH packet of a message.
+func (m *message) mqttTopic() string {
+	if m.schedule == byTopic {
+		return "$delayed/1/" + m.to.key
+	}
+	return m.to.key
+}
+
+func (m *message) deliveryTime() int64 { return m.sent.Add(publishDelay).UnixMilli() }
 
 // publish adds a step that publishes, and remembers the publication.
 func (g *generator) publish(p publication) {
@@ -283,6 +319,7 @@ func (p publication) command(id string) string {
 	note(p.qos == 2, "QoS 2")
 	note(p.padding > 0, p.padding, " more bytes")
 	note(p.ttl > 0, "TTL ", p.ttl, " ms")
+	note(p.schedule != atOnce, p.schedule)
 	note(p.priority > 0, "priority ", p.priority)
 	return shell("trivium", strings.Split(line, " ")...) + "  # " + strings.Join(notes, ", ")
 }
@@ -303,6 +340,9 @@ func (m *message) headers() map[string]any {
 
 	if m.manner == twice {
 		headers[deduplicationHeader] = m.id
+	}
+	if m.schedule == byHeader {
+		headers[deliveryTimeHeader] = m.deliveryTime()
 	}
 	return headers
 }
@@ -351,7 +391,7 @@ func (r *run) publishAt(at harness.Addresses, c *clients, p publication, id stri
 			m.order.to = messages[i+1].order.from - 1
 		}
 		// Without an answer, the message may still be stored later. A delayed one is routed when it is due.
-		if m.answer == unknown || p.to.exchange == later {
+		if m.answer == unknown || p.to.exchange == later || p.schedule != atOnce {
 			m.during.to = forever
 		}
 	}

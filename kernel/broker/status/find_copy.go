@@ -38,7 +38,7 @@ type Copy struct {
 	Sessions []*sessionpb.Subscriber
 	// Incomplete is set if there may be more groups or sessions.
 	Incomplete bool
-	// Delayed is set for a message that waits in a delayed exchange.
+	// Delayed is set for a message that waits in the delay topic.
 	Delayed *envelope.Envelope
 }
 
@@ -68,15 +68,24 @@ func (f *finder) readableNames(v *kernel.View) []kernel.InboxName {
 	})
 }
 
-// readableEnvelope returns the envelope of a delayed message, or nil unless its exchange still exists
-// and the user could bind a queue to receive it.
+// readableEnvelope returns the envelope of a delayed message, or nil if the message is obsolete or the user could not
+// receive it.
 func (f *finder) readableEnvelope(v *kernel.View) *envelope.Envelope {
 	e, ok := envelope.Read(v)
 	if !ok {
 		return nil
 	}
-	x, ok := f.s.cfg.View.State().Exchange(f.client.Tenant().Name(), e.Exchange)
-	if !ok || x.Created != e.Created || !f.client.Rights().MayReceiveKey(e.Exchange, e.Keys[0]) {
+
+	var readable bool
+	switch e.Kind {
+	case envelope.ToExchange:
+		readable = f.client.Rights().MayReceiveKey(e.Exchange, e.Keys[0])
+	case envelope.ToQueue:
+		readable = f.mayReadName(kernel.Plain, e.Keys[0])
+	case envelope.ToTopic:
+		readable = f.mayReadName(kernel.Filter, e.Keys[0])
+	}
+	if _, obsolete := e.Obsolete(f.s.cfg.View.State(), f.client.Tenant().Name()); obsolete || !readable {
 		return nil
 	}
 	return &e

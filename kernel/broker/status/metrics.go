@@ -36,7 +36,7 @@ var (
 	descWithheld = desc("exchange_log_withheld_total",
 		"Messages left out of an exchange log because of the permissions of its user.")
 
-	descDelayed = desc("delayed_messages", "Messages waiting in delayed exchanges.")
+	descDelayed = desc("delayed_messages", "Messages that are scheduled or wait in delayed exchanges.")
 
 	descLogins        = desc("logins_total", "Logins by authenticator and result.", "authenticator", "result")
 	descLoginsFailed  = desc("logins_failed_total", "Logins with wrong credentials.")

@@ -213,7 +213,8 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 
 // PurgeQueue discards the ready records of a queue's group and returns their number. They stay
 // readable until retention deletes them. If messages wait behind a Kafka transaction that does not
-// end within purgeWait, it discards nothing and returns CodePrecondition.
+// end within purgeWait, it discards nothing and returns CodePrecondition. The messages that are
+// scheduled for a quorum queue are discarded too, but are not in the number.
 func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
 	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
 		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
@@ -226,6 +227,9 @@ func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err e
 
 		below, err := c.purgeLimits(ctx, name, g)
 		if err != nil {
+			return err
+		}
+		if err := c.purgeScheduled(ctx, g); err != nil {
 			return err
 		}
 		n, err := c.s.ops(g).Purge(ctx, below)

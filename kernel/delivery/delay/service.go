@@ -1,4 +1,4 @@
-// Package delay releases the messages that delayed exchanges hold back.
+// Package delay releases the messages that delayed exchanges hold back, and those that their publishers have scheduled.
 //
 // Delayed messages wait in an internal topic of their tenant. Each partition is a
 // level with a fixed delay, so its messages become due in offset order and only its

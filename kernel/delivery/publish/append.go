@@ -24,6 +24,14 @@ type Append struct {
 // Partitions returns where the append stores its message. The caller must not change the result.
 func (a *Append) Partitions() []datagroup.Partition { return a.set.Partitions }
 
+// Record returns the record as the partitions get it, with the changes of binding options. It aliases the routed record.
+func (a *Append) Record() *kernel.Record {
+	if a.rewrite == nil {
+		return a.record
+	}
+	return a.rewrite.apply(new(kernel.Record), a.record)
+}
+
 // ForLog reports whether the message reaches the partitions only through an exchange log.
 func (a *Append) ForLog() bool { return a.forLog }
 

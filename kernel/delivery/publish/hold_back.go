@@ -2,7 +2,6 @@ package publish
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -15,7 +14,7 @@ import (
 // alias that of msg.
 func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.Message, from Identity) (list []Append) {
 	topic, ok := table.Topic(kernel.Delay, routing.DelayTopic)
-	if !ok { // it is created with the first delayed exchange, and deleted only with the tenant
+	if !ok { // it is created with the first delayed exchange, and is missing only after the deletion of the tenant
 		return nil
 	}
 
@@ -26,28 +25,17 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.
 		Publisher:       from.User,
 		PublisherClient: from.ClientID,
 	}
-	level := e.Enter(now)
 	for _, l := range m.Logs {
 		e.Logged = append(e.Logged, l.Topic)
 	}
 
-	r := msg.Record
-	headers := e.Strip(r.Headers, now, m.Delay)
 	for i, exchange := range m.Delayed {
-		if i > 0 {
-			headers = slices.Clone(headers)
-		}
 		x, _, _ := table.Exchange(exchange)
 		e.Exchange = exchange
 		e.Created = x.Created
 		setSender(&e, m.DelayedSenders[i].(topology.Sender))
-		headers[0] = kernel.Header{Key: envelope.Header, Value: e.Encode()}
-		list = append(list, s.ToLevel(topic, level, &kernel.Record{
-			Key:       r.Key,
-			Value:     r.Value,
-			Timestamp: r.Timestamp,
-			Headers:   headers,
-		}))
+		held, level := e.Wrap(msg.Record, now)
+		list = append(list, s.ToLevel(topic, level, held))
 	}
 	return list
 }

@@ -26,7 +26,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 
 	p.counters.Received(1, len(r.Value))
 	if len(route.skipped) > 0 {
-		p.reportSkips(route)
+		p.s.reportSkips(p.tenant.Name(), p.client.Identity().User, route, p.opt.Retain)
 	}
 	if len(route.logs.withheld) > 0 {
 		p.s.reportWithheld(route.logs.withheld)

@@ -91,6 +91,8 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 			s.traffic.Delete(exchangeKey{op.Tenant, op.Name})
 		case catalog.PutExchangeLog, catalog.DropExchangeLog:
 			s.logs.access.Clear()
+		case catalog.DropTopic:
+			s.delayTargets.Delete(op.ID)
 		case catalog.DropTenant:
 			tenantDropped = true
 		}

@@ -34,13 +34,13 @@ func (s *Service) reportWithheldBindings(tenant string, route *resolvedRoute) {
 
 // reportSkips counts and logs a message once for each destination that it is kept from. The cause is a denial, a
 // migration, or that the queue or Kafka topic named like the MQTT topic does not take the message.
-func (p *Publisher) reportSkips(route *resolvedRoute) {
+func (s *Service) reportSkips(tenant, user string, route *resolvedRoute, retained bool) {
 	for _, skip := range route.skipped {
-		p.s.cfg.Discards.Add(discardReasonOf(skip.Reason), 1, kernel.DiscardSource{
-			Tenant: p.tenant.Name(),
+		s.cfg.Discards.Add(discardReasonOf(skip.Reason), 1, kernel.DiscardSource{
+			Tenant: tenant,
 			Queue:  skip.Name,
-			User:   p.client.Identity().User,
-			Copy:   route.matched > 0 || route.logs.logged > 0 || p.opt.Retain,
+			User:   user,
+			Copy:   route.matched > 0 || route.logs.logged > 0 || retained,
 		})
 	}
 }

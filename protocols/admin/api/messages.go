@@ -54,6 +54,7 @@ type PublishRequest struct {
 	IdempotencyKey  string   `header:"Idempotency-Key"`  // forms the deduplication ID, with the user and the destination
 	TraceParent     string   `header:"traceparent"`
 	TraceState      string   `header:"tracestate"`
+	DeliveryTime    string   `header:"x-opt-delivery-time"` // Unix milliseconds; quorum queues get the message at that time
 
 	Body Bytes
 }

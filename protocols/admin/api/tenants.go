@@ -39,7 +39,20 @@ var (
 		Audit:   AuditChange,
 		Lenient: true,
 	})
+
+	DiscardDelayed = declare[TenantPath, *DiscardedMessages](sectionAccess, Declaration{
+		Route:   "DELETE /api/vhosts/{vhost}/delayed",
+		Summary: "Discard a tenant's scheduled and delayed messages",
+		Role:    RoleAdministrator,
+		Tenant:  AnyTenant,
+		Audit:   AuditChange,
+	})
 )
+
+// DiscardedMessages is the response to DiscardDelayed.
+type DiscardedMessages struct {
+	Messages int64 `json:"messages"` // those that waited when the request began
+}
 
 // PutVHostRequest creates or changes a tenant.
 type PutVHostRequest struct {

@@ -24,6 +24,7 @@ const placeKinds = {
   subscription: "Shared MQTT subscription",
   sessions: "MQTT sessions",
   delayed: "Delayed exchange",
+  scheduled: "Scheduled for",
 };
 const groupKinds = {
   queue: "Queue",
@@ -113,7 +114,7 @@ function Copy({ vhost, copy: m, copies }) {
       <table class="table">
         <tbody>
           ${m.groups.map((g) => html`<${GroupRow} vhost=${vhost} group=${g} letter=${deadLetterOf(m, g, copies)} />`)}
-          ${m.due && html`<tr><td><${Muted}>Not routed yet<//></td><td><span class="badges"><${Badge} tone="warn">Waiting<//><span>until ${dateTime(m.due)}</span></span></td></tr>`}
+          ${m.due && html`<tr><td><${Muted}>Not delivered yet<//></td><td><span class="badges"><${Badge} tone="warn">Waiting<//><span>until ${dateTime(m.due)}</span></span></td></tr>`}
           ${
             !m.due &&
             (m.incomplete || m.groups.length === 0) &&

@@ -158,10 +158,12 @@ export const hasBacklog = (queue) =>
   queue.type !== "stream" &&
   (queue.messages_ready > 0 || queue.messages_delayed > 0 || queue.message_stats?.publish_details?.rate > 0);
 
-export function purgeQueue({ vhost, name, messages_ready, messages_delayed }) {
+const scheduledToo = " Any messages that are scheduled for it are discarded too.";
+
+export function purgeQueue({ vhost, name, type, messages_ready, messages_delayed }) {
   confirm({
     title: `Purge ${name}?`,
-    text: `Its ${plural(messages_ready, "ready message")}${messages_delayed ? ` and ${plural(messages_delayed, "delayed message")}` : ""} will not be delivered. Unacknowledged messages and other groups on the log are not affected.`,
+    text: `Its ${plural(messages_ready, "ready message")}${messages_delayed ? ` and ${plural(messages_delayed, "delayed message")}` : ""} will not be delivered. Unacknowledged messages and other groups on the log are not affected.${type === "quorum" ? scheduledToo : ""}`,
     action: "Purge",
     done: `Purged ${name}.`,
     run: () => request("DELETE", path`queues/${vhost}/${name}/contents`),
@@ -169,7 +171,8 @@ export function purgeQueue({ vhost, name, messages_ready, messages_delayed }) {
 }
 
 /** Says what the deletion of a queue removes, from the response of GET queues/{vhost}/{name}/deletion. */
-function describeQueueDeletion({ topic, deletes_topic, bindings, unbound_from, log_messages, messages, consumers }) {
+function describeQueueDeletion(deletion) {
+  const { topic, deletes_topic, bindings, unbound_from, log_messages, messages, consumers } = deletion;
   const queue = `The queue is deleted with ${plural(messages, "waiting or unacknowledged message")}, ${plural(consumers, "consumer")} and ${plural(bindings, "binding")}.`;
   const log = deletes_topic
     ? `Topic ${topic} is deleted too, with all ${plural(log_messages, "message")} in its log, acknowledged or not.`
@@ -177,7 +180,7 @@ function describeQueueDeletion({ topic, deletes_topic, bindings, unbound_from, l
   const feed = unbound_from
     ? ` It is no longer fed by ${unbound_from.join(", ")}. To keep the bindings, first run "trivium topic create" with its name.`
     : "";
-  return `${queue} ${log}${feed} This cannot be undone.`;
+  return `${queue}${deletion.may_have_scheduled ? scheduledToo : ""} ${log}${feed} This cannot be undone.`;
 }
 
 export function deleteQueue({ vhost, name }, leavePage) {

@@ -242,6 +242,7 @@ export function VirtualHosts() {
     { title: "Description", cell: (v) => html`<${Muted}>${v.description}<//>` },
     numberColumn("Ready", "messages_ready"),
     numberColumn("Unacked", "messages_unacknowledged"),
+    numberColumn("Delayed", "messages_delayed"),
     {
       cell: (v) =>
         html`<${Button} variant="quiet" icon="trash" label="Delete ${v.name}" onClick=${() => deleteVirtualHost(v)} />`,
