@@ -2702,6 +2702,10 @@ paths:
           schema: {type: string}
         - {name: traceparent, in: header, schema: {type: string}}
         - {name: tracestate, in: header, schema: {type: string}}
+        - name: x-opt-delivery-time
+          in: header
+          description: Unix milliseconds; quorum queues get the message at that time
+          schema: {type: string}
       requestBody: {content: {'*/*': {schema: {type: string, format: binary}}}}
       responses:
         "200":
@@ -4399,6 +4403,23 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/ConnectionList'}}}
         default: {$ref: '#/components/responses/Error'}
+  /api/vhosts/{vhost}/delayed:
+    delete:
+      operationId: deleteVhostsByVhostDelayed
+      tags: [Access]
+      summary: Discard a tenant's scheduled and delayed messages
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters:
+        - name: vhost
+          in: path
+          description: A tenant. The default tenant is /, which is %2F in a URL.
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/DiscardedMessages'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/vhosts/{vhost}/permissions:
     get:
       operationId: getVhostsByVhostPermissions
@@ -5168,6 +5189,13 @@ components:
       type: object
       properties:
         cpu_seconds: {type: integer, description: the length of the CPU profile, x-omitempty: true}
+    DiscardedMessages:
+      type: object
+      properties:
+        messages:
+          type: integer
+          format: int64
+          description: those that waited when the request began
     EmptyList:
       oneOf:
         - {type: array, items: {type: object}}
@@ -6473,6 +6501,10 @@ components:
           type: integer
           format: int64
           description: in the topic, including acknowledged ones
+        may_have_scheduled:
+          type: boolean
+          description: may_have_scheduled is set for a quorum queue while its tenant has scheduled or delayed messages. Those that wait for the queue are not in messages, and a deletion or a purge discards them.
+          x-omitempty: true
         messages: {type: integer, format: int64, description: 'ready, delayed and unacknowledged'}
         topic: {type: string}
         unbound_from:
