@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/delivery/delay/envelope"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -147,8 +146,8 @@ func (c *caller) describeCopy(found *status.Copy, truncate int) api.FoundCopy {
 	if found.Delayed != nil {
 		fc.Name = found.Delayed.Exchange
 		fc.Due = found.Delayed.Due
-		if found.Delayed.Kind != envelope.ToExchange {
-			fc.Kind, fc.Name = placeScheduled, found.Delayed.Keys[0]
+		if name, ok := found.Delayed.ScheduledFor(); ok {
+			fc.Kind, fc.Name = placeScheduled, name
 		}
 	}
 	if len(found.Names) > 0 {
