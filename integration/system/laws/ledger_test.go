@@ -148,7 +148,7 @@ func (l *ledger) isDisturbed(during period) bool { return l.isCluster || during.
 
 // publish returns the exit by which a message leaves its publisher.
 func (l *ledger) publish(m *message) exit {
-	e := exit{to: &m.to, during: m.during, expires: m.ttl == shortTTL, unroutable: excused, isInOrder: m.schedule == atOnce}
+	e := exit{to: &m.to, during: m.during, expires: m.ttl == shortTTL, unroutable: excused, isInOrder: m.schedule == unscheduled}
 	switch {
 	case m.manner == asWill:
 		e.refused = "will_failed"

@@ -47,9 +47,9 @@ const publishDelay = 300 * time.Millisecond
 type schedule string
 
 const (
-	atOnce   schedule = ""
-	byHeader schedule = "with x-opt-delivery-time" // for quorum queues, after publishDelay
-	byTopic  schedule = "under $delayed"           // for all destinations, after a second
+	unscheduled schedule = ""
+	byHeader    schedule = "with x-opt-delivery-time" // for quorum queues, after publishDelay
+	byTopic     schedule = "under $delayed"           // for all destinations, after a second
 )
 
 const deliveryTimeHeader = "x-opt-delivery-time"
@@ -189,7 +189,7 @@ func (p publication) possibleSchedule() schedule {
 	case p.protocol.isMQTT() && p.to.exchange == mqttExchange:
 		return byTopic
 	case p.protocol == kafka, p.protocol == mqtt3, p.manner == resent, p.to.exchange == later:
-		return atOnce
+		return unscheduled
 	}
 	return byHeader
 }
@@ -319,7 +319,7 @@ func (p publication) command(id string) string {
 	note(p.qos == 2, "QoS 2")
 	note(p.padding > 0, p.padding, " more bytes")
 	note(p.ttl > 0, "TTL ", p.ttl, " ms")
-	note(p.schedule != atOnce, p.schedule)
+	note(p.schedule != unscheduled, p.schedule)
 	note(p.priority > 0, "priority ", p.priority)
 	return shell("trivium", strings.Split(line, " ")...) + "  # " + strings.Join(notes, ", ")
 }
@@ -391,7 +391,7 @@ func (r *run) publishAt(at harness.Addresses, c *clients, p publication, id stri
 			m.order.to = messages[i+1].order.from - 1
 		}
 		// Without an answer, the message may still be stored later. A delayed one is routed when it is due.
-		if m.answer == unknown || p.to.exchange == later || p.schedule != atOnce {
+		if m.answer == unknown || p.to.exchange == later || p.schedule != unscheduled {
 			m.during.to = forever
 		}
 	}
