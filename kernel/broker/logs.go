@@ -76,13 +76,15 @@ func (c *Conn) markFetched(topics iter.Seq[kernel.TopicID]) error {
 	return c.MarkFetched(unmarked)
 }
 
-// LogOffsets is datagroup.Client.Offsets with permission checks. It sets the locations.
+// LogOffsets is datagroup.Client.Offsets with permission checks. It sets the locations. Its callers position readers
+// of ReadLogs, so it sees only the complete history.
 func (c *Conn) LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []datagroup.LogAnswer {
 	answers := make([]datagroup.LogAnswer, len(queries))
 	var allowed []datagroup.LogQuery
 	var indexes []int
 	for i, q := range queries {
 		answers[i] = datagroup.LogAnswer{Offset: -1, Timestamp: -1}
+		q.Complete = true
 		q.Location, answers[i].Err = c.locateLog(kernel.OpDescribe, q.Topic, q.Index)
 		if answers[i].Err == nil {
 			allowed, indexes = append(allowed, q), append(indexes, i)
@@ -141,7 +143,7 @@ func (b *Broker) PartitionDiskBytes(t *kernel.Topic, index int32) (bytes int64, 
 	return store.DiskBytes(t.ID, index), true
 }
 
-// PartitionUsage returns a partition's start offset and its size in bytes in this node's replica,
+// PartitionUsage returns the start of a partition's complete history and its size in bytes in this node's replica,
 // which may lag the leader. ok is false if the node has no replica of the partition's data group.
 // A partition that the replica has not created yet is empty.
 func (b *Broker) PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool) {

@@ -31,6 +31,9 @@ type LogRead struct {
 	MaxBytes int
 	// Committed ends each partition at its last stable offset. See LogPart.AbortedTransactions.
 	Committed bool
+	// AcrossGaps reads from the true start of each partition, and skips the records that retention has removed behind
+	// unsettled ones. Otherwise a partition starts with its complete history, and a lower offset is out of range.
+	AcrossGaps bool
 	// Uncached keeps what is read on this node out of its cache.
 	Uncached bool
 	// MinBytes is the size that ends the wait early. An error or a full partition also
@@ -80,6 +83,7 @@ type LogPart struct {
 // Log is a partition on this node. Package store documents its methods.
 type Log interface {
 	Bounds() (start, end int64)
+	CompleteStart() int64
 	Stable() (offset int64, aborted func(offset int64) bool)
 	Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 	ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error)
@@ -260,7 +264,7 @@ func (l *logReader) admit(bytes int) {
 func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 	stable, isAborted := p.Stable()
 	part.Stable = stable
-	part.Start, part.End = p.Bounds()
+	part.Start, part.End = l.r.bounds(p)
 	if l.r.limit(part) <= part.Offset && part.Start <= part.Offset && part.Offset <= part.End {
 		return false
 	}
@@ -322,12 +326,38 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 	return more
 }
 
-// readLog returns r.Data with batches of p appended.
-func (r *LogRead) readLog(p Log, offset int64, maxBytes int) ([]byte, error) {
-	if r.Uncached {
-		return p.ReadUncached(offset, maxBytes, r.Data)
+// bounds returns the first offset of p that r may read, and the end of p.
+func (r *LogRead) bounds(p Log) (start, end int64) {
+	start, end = p.Bounds()
+	if !r.AcrossGaps {
+		start = max(start, min(p.CompleteStart(), end))
 	}
-	return p.Read(offset, maxBytes, r.Data)
+	return start, end
+}
+
+// readLog returns r.Data with batches of p appended.
+func (r *LogRead) readLog(p Log, offset int64, maxBytes int) (data []byte, err error) {
+	if err := r.checkStart(p, offset); err != nil {
+		return nil, err
+	}
+
+	if r.Uncached {
+		data, err = p.ReadUncached(offset, maxBytes, r.Data)
+	} else {
+		data, err = p.Read(offset, maxBytes, r.Data)
+	}
+	if err != nil {
+		return data, err
+	}
+	return data, r.checkStart(p, offset) // records may have been removed during the read
+}
+
+// checkStart returns CodeOutOfRange if a read from offset could cross a gap that r does not allow.
+func (r *LogRead) checkStart(p Log, offset int64) error {
+	if start := p.CompleteStart(); offset < start && !r.AcrossGaps {
+		return kernel.NewError(kernel.CodeOutOfRange, "offset %d is below the start of the log, %d", offset, start)
+	}
+	return nil
 }
 
 // fail sets a partition's error and discards its chunks.
@@ -362,10 +392,11 @@ func stampRun(run []byte, epoch int32) (next int64, records int, ok bool) {
 // request describes what remains to be read of some parts.
 func (l *logReader) request(parts []*LogPart) *datagrouppb.ReadRequest {
 	req := &datagrouppb.ReadRequest{
-		Revision:  l.r.Revision,
-		MaxBytes:  int64(l.r.MaxBytes - l.total),
-		Strict:    l.strict,
-		Committed: l.r.Committed,
+		Revision:   l.r.Revision,
+		MaxBytes:   int64(l.r.MaxBytes - l.total),
+		Strict:     l.strict,
+		Committed:  l.r.Committed,
+		AcrossGaps: l.r.AcrossGaps,
 	}
 	for _, p := range parts {
 		req.Parts = append(req.Parts, &datagrouppb.ReadRequest_Part{
@@ -419,7 +450,12 @@ func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts [
 // openRequest opens the partitions that another node asks for.
 func openRequest(ctx context.Context, source LogSource, req *datagrouppb.ReadRequest) *logReader {
 	l := &logReader{
-		r:      &LogRead{Revision: req.Revision, MaxBytes: int(min(req.MaxBytes, maxRemoteRead)), Committed: req.Committed},
+		r: &LogRead{
+			Revision:   req.Revision,
+			MaxBytes:   int(min(req.MaxBytes, maxRemoteRead)),
+			Committed:  req.Committed,
+			AcrossGaps: req.AcrossGaps,
+		},
 		strict: req.Strict,
 	}
 	for _, p := range req.Parts {
@@ -472,7 +508,7 @@ func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location
 	for i, log := range l.logs {
 		behind = behind && log != nil
 		if behind {
-			start, end := log.Bounds()
+			start, end := r.bounds(log)
 			if r.Committed {
 				end, _ = log.Stable()
 			}

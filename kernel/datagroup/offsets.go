@@ -30,6 +30,8 @@ type LogQuery struct {
 	Time     int64 // Unix milliseconds, for LogTime
 	// Committed ends the partition at its last stable offset.
 	Committed bool
+	// Complete starts the partition with its complete history, as a LogRead does unless it reads AcrossGaps.
+	Complete bool
 }
 
 // LogAnswer answers a LogQuery.
@@ -80,6 +82,7 @@ func (c *Client) offsetsOnce(ctx context.Context, revision uint64, queries []Log
 				Point:     uint32(q.Point),
 				Time:      q.Time,
 				Committed: q.Committed,
+				Complete:  q.Complete,
 			})
 		}
 

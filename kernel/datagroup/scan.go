@@ -41,7 +41,7 @@ type Scan struct {
 // skips records that retention deletes meanwhile. The view is valid only during the call.
 func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) error {
 	p := s.Partition
-	r := &LogRead{Revision: s.Revision, MaxBytes: scanChunk, Committed: true, Uncached: s.Uncached}
+	r := &LogRead{Revision: s.Revision, MaxBytes: scanChunk, Committed: true, AcrossGaps: true, Uncached: s.Uncached}
 	for s.Next < s.End && ctx.Err() == nil {
 		r.Parts = []LogPart{{Location: s.Location, Topic: p.Topic, Index: p.Index, Offset: s.Next, MaxBytes: scanChunk}}
 		r.Data = r.Data[:0]

@@ -157,12 +157,12 @@ func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 	b := bounds[o.partition]
 	next := o.offset
 	if next < 0 { // a client may commit -1 to say that it has no position
-		next = b.Start
+		next = b.CompleteStart
 	}
 	return api.Progress{
 		Topic:     o.topic.Name,
 		Partition: o.partition,
-		Start:     b.Start,
+		Start:     b.CompleteStart,
 		End:       b.End,
 		Floor:     o.offset,
 		Lag:       max(b.End-next, 0),

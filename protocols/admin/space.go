@@ -169,6 +169,9 @@ func (s *settledRecords) findOffsets(bounds []*statuspb.Bounds, groups []status.
 		}
 		s.start, s.end = append(s.start, b.Start), append(s.end, end)
 		s.Records += end - b.Start
+		if end >= b.CompleteStart {
+			s.Records -= b.Removed
+		}
 	}
 }
 

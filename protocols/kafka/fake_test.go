@@ -559,6 +559,11 @@ func (l *fakeLog) Bounds() (start, end int64) {
 	return l.start, l.end
 }
 
+func (l *fakeLog) CompleteStart() int64 {
+	start, _ := l.Bounds()
+	return start
+}
+
 func (l *fakeLog) ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	return l.Read(offset, maxBytes, dst)
 }

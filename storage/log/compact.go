@@ -38,6 +38,8 @@ type CompactionStep struct {
 	// that are below Limit and in none of the ascending ranges in Live. See Retainer.
 	ByOffset bool
 	Live     []OffsetRange
+	// Retention is RetainPolicy.Retention. It does not affect what the step writes.
+	Retention bool
 	// Aborted reports whether the transactional batch at base, which is below Limit, was aborted. The records of such a
 	// batch are removed and supersede nothing. Each replica sets Aborted from its own state; nil means that no batch
 	// was aborted.
@@ -371,11 +373,23 @@ func malformed(e *segment.Entry, err error) error {
 // scanRuns calls fn for each batch of runs that overlaps [from, to), bypassing the cache. The
 // batch is valid only during the call. pace may be nil.
 func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*segment.Entry, []byte) error) error {
+	return scanWanted(runs, from, to, pace, func(*segment.Entry) bool { return true }, fn)
+}
+
+// scanWanted is like scanRuns, but does not read the batches for which wanted returns false.
+func scanWanted(
+	runs []run,
+	from, to int64,
+	pace func(int) error,
+	wanted func(*segment.Entry) bool,
+	fn func(*segment.Entry, []byte) error,
+) error {
 	var (
 		pending []segment.Entry // not read yet
 		size    int             // total length of the pending batches
 		buf     []byte
 		blocks  segment.RecentBlocks
+		current segment.Entry // declared here, so that passing it to wanted allocates only once
 	)
 	read := func(r *run) (err error) {
 		if buf, err = r.seg.waitingFile().Batches(buf[:0], &blocks, pending...); err != nil {
@@ -406,7 +420,8 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*segment
 
 		one := capture{start: from, runs: runs[i : i+1]}
 		err := one.each(func(_ source, e segment.Entry) error {
-			if e.Base >= to {
+			current = e
+			if e.Base >= to || !wanted(&current) {
 				return nil
 			}
 			if size >= compactionRead {

@@ -139,9 +139,14 @@ func (r *readBlocks) Block(file *segment.File, e *segment.Entry) ([]byte, error)
 // maximum timestamp. It skips records that cannot be decoded. With a
 // PendingError, the offset is a lower bound.
 func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
+	return p.TimeOffsetFrom(0, ts)
+}
+
+// TimeOffsetFrom is like TimeOffset, but ignores the records below from, which must not exceed End.
+func (p *Partition) TimeOffsetFrom(from, ts int64) (offset, timestamp int64, err error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
-		offset, timestamp, err = w.timeOffset(ts)
+		offset, timestamp, err = w.timeOffset(from, ts)
 		if err == nil || !stale(err) || try == maxTries {
 			if err != nil {
 				err = fmt.Errorf("log: partition %d at time %d: %w", p.id, ts, p.log.readerError(err))
@@ -151,12 +156,12 @@ func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 	}
 }
 
-func (w *walker) timeOffset(ts int64) (offset, timestamp int64, err error) {
+func (w *walker) timeOffset(from, ts int64) (offset, timestamp int64, err error) {
 	if w.dropped {
 		return 0, 0, ErrDropped
 	}
 
-	from, i := w.start, 0
+	from, i := max(from, w.start), 0
 	for ; i < len(w.runs) && w.runs[i].MaxTime < ts; i++ {
 		from = max(from, w.runs[i].End)
 	}
@@ -195,7 +200,7 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 		var it record.Iter
 		it.ResetRecords(header, records)
 		it.Rebase(w.entry.Base)
-		it.SkipTo(w.start)
+		it.SkipTo(from)
 
 		for it.Next() {
 			if v := it.View(); v.Timestamp >= ts && !v.IsControl() {

@@ -1,6 +1,7 @@
 package log
 
 import (
+	"iter"
 	"slices"
 	"sort"
 
@@ -17,10 +18,12 @@ type OffsetRange struct{ First, Last int64 }
 
 const (
 	// stepRanges limits CompactionStep.Live, and so the size of the command.
-	stepRanges = 16 << 10
+	stepRanges = 128 << 10
 	// remeasureAfter is the time in ms after which a run that has lost only a few live
 	// offsets is measured again. They may have been its largest records.
 	remeasureAfter = 10 * 60 * 1000
+	// maxMarkerBytes is more than the size of a batch that holds a transaction marker.
+	maxMarkerBytes = 96
 )
 
 // RetainPolicy tells a Retainer which records are needed.
@@ -33,6 +36,10 @@ type RetainPolicy struct {
 	// MinBytes is the least that a step must free. StepBytes limits the input of a step, but a step always has at least
 	// one run.
 	MinBytes, StepBytes int64
+	// Retention is set if the steps apply the retention of a queue. A trim removes most of a queue's records without
+	// writing anything, so a step then waits until at most the last offset of a run is at or above Limit. It also allows
+	// for the other queues that share the run's batches.
+	Retention bool
 }
 
 // Retainer chooses the steps that compact one partition by offset. It remembers how much of
@@ -40,7 +47,19 @@ type RetainPolicy struct {
 // ready to use. It is not safe for concurrent use.
 type Retainer struct {
 	measured map[uint64]measurement // by segment ID
+	survey   Survey
 }
+
+// Survey describes the runs that a call of Retainer.Next has examined. Sizes are in bytes before compression.
+type Survey struct {
+	End    int64 // of the last run, or 0
+	Bytes  int64 // of all runs
+	Dead   int64 // the part of the local runs that is not needed
+	Remote int64 // of the runs in the object store, which are not measured
+}
+
+// Survey returns what the last call of Next has examined.
+func (rt *Retainer) Survey() Survey { return rt.survey }
 
 // measurement is the dead part of a run at one time.
 type measurement struct {
@@ -53,6 +72,7 @@ type measurement struct {
 // bytes are dead. Next reads runs from disk and calls stop between reads; an error from stop
 // is returned. It skips unreadable runs, and returns nothing while a segment is missing.
 func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (due DueCompaction, ok bool, err error) {
+	rt.survey = Survey{}
 	s := p.snapshot()
 	if s.absent() || s.expand() != nil {
 		return due, false, nil
@@ -61,9 +81,10 @@ func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (
 	rt.forgetReplaced(s.runs)
 	var dead int64
 	var batches, ranges int
+	var before *run // the run that precedes the step
 	for i := range s.runs {
 		r := &s.runs[i]
-		if r.Base >= policy.Limit {
+		if r.Base >= policy.Limit || (policy.Retention && r.End-1 > policy.Limit) {
 			break
 		}
 
@@ -75,14 +96,20 @@ func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (
 		}
 
 		var m measurement
-		if !p.log.hasObject(r.seg) { // a step must not depend on the object store
+		if p.log.hasObject(r.seg) { // a step must not depend on the object store
+			rt.survey.Remote += r.Bytes
+		} else {
 			m = rt.measure(p, s.runs[i:i+1], liveSet{s.start, policy.Limit, live}, policy.Now, stop)
 		}
 		if err := stop(); err != nil {
 			return DueCompaction{}, false, err
 		}
 
-		sparse := 2*m.deadBytes >= r.Bytes
+		rt.survey.End = r.End
+		rt.survey.Bytes += r.Bytes
+		rt.survey.Dead += m.deadBytes
+
+		sparse := 2*policy.copiedBytes(p, r, r.Bytes-m.deadBytes) <= r.Bytes
 		if !sparse && dead >= policy.MinBytes && dead > 0 {
 			break
 		}
@@ -97,6 +124,10 @@ func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (
 
 		if due.Bytes == 0 {
 			due.First = r.Base
+			before = nil
+			if i > 0 {
+				before = &s.runs[i-1]
+			}
 		}
 		due.End = r.End
 		due.Bytes += r.Bytes
@@ -108,11 +139,76 @@ func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (
 	if dead == 0 || dead < policy.MinBytes {
 		return DueCompaction{}, false, nil
 	}
+	if before != nil && policy.joins(p, before, dead, stepRanges-ranges) {
+		due.First = before.Base
+		due.Bytes += before.Bytes
+	}
+
 	due.Partition = p.id
+	due.Retention = policy.Retention
 	due.Limit = policy.Limit
 	due.ByOffset = true
 	due.Live = joinRanges(overlapping(policy.Live, due.First, due.End), stepRanges)
 	return due, true, nil
+}
+
+// copiedBytes returns what it costs to keep some bytes of a run in a step. A step gives its partition a copy of its own.
+// If several queues share the run's segment and each does so, the copies together must still be smaller than the segment.
+func (policy *RetainPolicy) copiedBytes(p *Partition, r *run, kept int64) int64 {
+	if !policy.Retention {
+		return kept
+	}
+
+	stat, _ := p.log.Segment(r.seg.meta.ID)
+	sharers := max(float64(stat.LiveBytes)/float64(max(stat.RawSize, 1)), 1)
+	return int64(sharers * float64(kept))
+}
+
+// joins reports whether a step that frees dead bytes also rewrites the run before it. That run is usually what the
+// previous step has kept. Without this rule, each step for a stuck message would leave one more tiny file.
+func (policy *RetainPolicy) joins(p *Partition, before *run, dead int64, spareRanges int) bool {
+	if !policy.Retention || p.log.hasObject(before.seg) {
+		return false
+	}
+
+	isSmall := policy.copiedBytes(p, before, before.Bytes) <= min(dead, policy.MinBytes)/4
+	return isSmall && len(overlapping(policy.Live, before.Base, before.End)) <= spareRanges
+}
+
+// ExcessEnd returns an offset from which on the records that are not needed take at least keep bytes, or 0 if there is
+// none. It measures them, and rather counts too little: the result is the base of a run or of an unflushed batch, and a
+// batch or run that cannot be read counts only if none of it is needed. It reads from disk as Next does.
+func (rt *Retainer) ExcessEnd(p *Partition, policy RetainPolicy, keep int64, stop func() error) int64 {
+	s := p.snapshot()
+	if s.absent() || s.expand() != nil {
+		return 0
+	}
+
+	live := liveSet{s.start, policy.Limit, policy.Live}
+	for i := len(s.head) - 1; i >= 0; i-- {
+		batch := &s.head[i]
+		if live.count(batch.base, batch.last()+1) == 0 {
+			keep -= int64(batch.length)
+		}
+		if keep <= 0 {
+			return batch.base
+		}
+	}
+
+	rt.forgetReplaced(s.runs)
+	for i := len(s.runs) - 1; i >= 0; i-- {
+		r := &s.runs[i]
+		switch {
+		case live.count(r.Base, r.End) == 0:
+			keep -= r.Bytes
+		case !p.log.hasObject(r.seg):
+			keep -= rt.measure(p, s.runs[i:i+1], live, policy.Now, stop).deadBytes
+		}
+		if keep <= 0 {
+			return r.Base
+		}
+	}
+	return 0
 }
 
 // forgetReplaced drops the measurements of runs that were rewritten or trimmed.
@@ -146,8 +242,10 @@ func (rt *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, s
 	var kept int64
 	var it record.Iter
 	pace := func(int) error { return stop() }
-	err := scanRuns(runs, live.start, r.End, pace, func(e *segment.Entry, batch []byte) error {
+	err := scanWanted(runs, live.start, r.End, pace, live.mayKeep(r.End), func(e *segment.Entry, batch []byte) error {
 		switch n := live.count(e.Base, e.Last()+1); {
+		case isAbortMarker(batch):
+			kept += int64(len(batch))
 		case n == 0 && e.Last()+1 == r.End:
 			kept += record.HeaderSize
 		case n == 0:
@@ -188,6 +286,22 @@ type liveSet struct {
 }
 
 func (s liveSet) has(offset int64) bool { return s.count(offset, offset+1) > 0 }
+
+// mayKeep returns a function that reports whether a step that ends at end may keep some of a batch. The other
+// batches need not be read.
+func (s liveSet) mayKeep(end int64) func(*segment.Entry) bool {
+	return func(e *segment.Entry) bool {
+		mayBeMarker := e.LastDelta == 0 && e.Length <= maxMarkerBytes
+		return mayBeMarker || e.Last()+1 == end || s.count(e.Base, e.Last()+1) > 0
+	}
+}
+
+// isAbortMarker reports whether a batch ends an aborted transaction. A step keeps it, because records of that transaction
+// may remain in an earlier run. A client that reads those skips all records of their producer until it sees the marker.
+func isAbortMarker(batch []byte) bool {
+	marker, ok := record.ParseMarker(batch)
+	return ok && !marker.Commit
+}
 
 // count returns the number of live offsets in [from, to).
 func (s liveSet) count(from, to int64) int64 {
@@ -242,6 +356,23 @@ func joinRanges(ranges []OffsetRange, limit int) []OffsetRange {
 	return joined
 }
 
+// Removed yields the offsets that a step by offset removes, in ascending ranges. Abort markers at such offsets stay in
+// the log.
+func (s *CompactionStep) Removed() iter.Seq[OffsetRange] {
+	return func(yield func(OffsetRange) bool) {
+		next, end := s.First, min(s.End, s.Limit)
+		for _, live := range overlapping(s.Live, next, end) {
+			if live.First > next && !yield(OffsetRange{next, live.First - 1}) {
+				return
+			}
+			next = live.Last + 1
+		}
+		if next < end {
+			yield(OffsetRange{next, end - 1})
+		}
+	}
+}
+
 // fillRetained writes the segment of a step that compacts by offset.
 func (p *Plan) fillRetained(file vfs.File) error {
 	c, step := &p.parts[0], p.compaction
@@ -261,7 +392,11 @@ func (p *Plan) fillRetained(file vfs.File) error {
 	keep := func(v *record.View) bool { return live.has(v.Offset) }
 	w := runWriter{Writer: segment.NewWriter(file, p.index), pace: p.pace}
 	filter := record.Filter{Decompressor: p.log.decomp}
-	err := scanRuns(runs, c.start, end, p.pace, func(e *segment.Entry, batch []byte) error {
+	err := scanWanted(runs, c.start, end, p.pace, live.mayKeep(end), func(e *segment.Entry, batch []byte) error {
+		if isAbortMarker(batch) {
+			return w.add(e, batch)
+		}
+
 		// The step's last batch stays even if it is empty, so that the run keeps its end.
 		last := e.Last()+1 == end
 		if !last && live.count(e.Base, e.Last()+1) == 0 {

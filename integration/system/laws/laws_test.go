@@ -230,7 +230,7 @@ func TestDefaultSeedsHaveEveryFeature(t *testing.T) {
 		}
 	}
 
-	for _, f := range slices.Concat(features, batches, reconfigurations, []feature{restartFromSnapshot}) {
+	for _, f := range slices.Concat(features, batches, reconfigurations, []feature{restartFromSnapshot, stuckMessage}) {
 		if !drawn[f.name] {
 			t.Errorf("none of the first %d seeds has the feature %q", defaultSeeds, f.name)
 		}

@@ -165,6 +165,7 @@ func busyPlan(seed uint64) plan {
 	if snapshotsEarly(seed) {
 		g.plan.args = []string{"--storage-flush-size", smallFlushSize}
 		g.use(restartFromSnapshot)
+		g.use(stuckMessage)
 	}
 	g.use(ending)
 	return g.plan

@@ -180,6 +180,8 @@ func (s *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
 		list[i] = &statuspb.Bounds{}
 		if p, err := s.l.Store().PartitionOf(topic.ID, int32(i)); err == nil {
 			list[i].Start, list[i].End = p.Bounds()
+			list[i].CompleteStart = p.CompleteStart()
+			list[i].Removed = p.Removed()
 		}
 	}
 	return list

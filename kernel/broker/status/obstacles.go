@@ -48,6 +48,8 @@ type wait struct {
 	position uint64         // changes with each progress
 	since    time.Time      // when it was first observed at that position
 	retries  *store.Retries // of KIND_RETRIES
+
+	keptHistory *store.KeptHistory // of KIND_KEPT_HISTORY
 }
 
 // waits holds the observations of one round.
@@ -56,6 +58,10 @@ type waits map[waitKey]wait
 // observeShareGroup adds what waits in a share group.
 func (w waits) observeShareGroup(replica *store.Replica, id store.ShareGroupID, address kernel.ShareGroupAddress) {
 	o := replica.Obstacles(id)
+	if kept := o.KeptHistory; kept != nil {
+		key := waitKey{statuspb.Obstacle_KIND_KEPT_HISTORY, address.Tenant, id}
+		w[key] = wait{address: address, keptHistory: kept}
+	}
 	if !o.Full && !o.Unserved && o.DeadLetters == 0 && o.Retries == nil {
 		return
 	}
@@ -189,6 +195,15 @@ func (w waits) obstacles(now time.Time) (list []*statuspb.Obstacle) {
 		}
 		if r := observed.retries; r != nil {
 			o.Retries = &statuspb.Retries{Partition: r.Record.Partition, Offset: r.Record.Offset, Deliveries: r.Deliveries}
+		}
+		if kept := observed.keptHistory; kept != nil {
+			o.KeptHistory = &statuspb.KeptHistory{
+				Partition: kept.Record.Partition,
+				Offset:    kept.Record.Offset,
+				Bytes:     kept.Bytes,
+				Compacted: kept.Compacted,
+				Uploaded:  kept.Uploaded,
+			}
 		}
 		listed[class] = append(listed[class], o)
 		list = append(list, o)

@@ -17,10 +17,10 @@ type Topic struct {
 	Stats *statuspb.Topic
 }
 
-// Length returns the number of offsets in the topic's partitions, or 0 without Stats.
+// Length returns the number of offsets in the topic's partitions that retention has not removed, or 0 without Stats.
 func (t *Topic) Length() (n int64) {
 	for _, b := range t.Stats.GetPartitions() {
-		n += b.End - b.Start
+		n += b.End - b.Start - b.Removed
 	}
 	return n
 }

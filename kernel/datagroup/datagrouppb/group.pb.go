@@ -1588,6 +1588,7 @@ type ReadRequest struct {
 	MaxBytes      int64                  `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	Strict        bool                   `protobuf:"varint,4,opt,name=strict,proto3" json:"strict,omitempty"` // even the first batch must be within the limits
 	Committed     bool                   `protobuf:"varint,5,opt,name=committed,proto3" json:"committed,omitempty"`
+	AcrossGaps    bool                   `protobuf:"varint,6,opt,name=across_gaps,json=acrossGaps,proto3" json:"across_gaps,omitempty"` // see datagroup.LogRead.AcrossGaps
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1653,6 +1654,13 @@ func (x *ReadRequest) GetStrict() bool {
 func (x *ReadRequest) GetCommitted() bool {
 	if x != nil {
 		return x.Committed
+	}
+	return false
+}
+
+func (x *ReadRequest) GetAcrossGaps() bool {
+	if x != nil {
+		return x.AcrossGaps
 	}
 	return false
 }
@@ -2020,6 +2028,7 @@ type OffsetsRequest_Query struct {
 	Point         uint32                 `protobuf:"varint,2,opt,name=point,proto3" json:"point,omitempty"` // datagroup.LogPoint
 	Time          int64                  `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
 	Committed     bool                   `protobuf:"varint,4,opt,name=committed,proto3" json:"committed,omitempty"`
+	Complete      bool                   `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"` // see datagroup.LogQuery.Complete
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2078,6 +2087,13 @@ func (x *OffsetsRequest_Query) GetTime() int64 {
 func (x *OffsetsRequest_Query) GetCommitted() bool {
 	if x != nil {
 		return x.Committed
+	}
+	return false
+}
+
+func (x *OffsetsRequest_Query) GetComplete() bool {
+	if x != nil {
+		return x.Complete
 	}
 	return false
 }
@@ -2466,28 +2482,31 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x05names\x18\x03 \x01(\fR\x05names\x12\x16\n" +
 	"\x06copies\x18\x04 \x01(\rR\x06copies\".\n" +
 	"\x12MatchInboxResponse\x12\x18\n" +
-	"\amatched\x18\x01 \x01(\bR\amatched\"\x82\x02\n" +
+	"\amatched\x18\x01 \x01(\bR\amatched\"\x9e\x02\n" +
 	"\x0eOffsetsRequest\x12A\n" +
 	"\aqueries\x18\x01 \x03(\v2'.trivium.datagroup.OffsetsRequest.QueryR\aqueries\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\x1a\x90\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x1a\xac\x01\n" +
 	"\x05Query\x12?\n" +
 	"\tpartition\x18\x01 \x01(\v2!.trivium.datagroup.TopicPartitionR\tpartition\x12\x14\n" +
 	"\x05point\x18\x02 \x01(\rR\x05point\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x1c\n" +
-	"\tcommitted\x18\x04 \x01(\bR\tcommitted\"\xd9\x01\n" +
+	"\tcommitted\x18\x04 \x01(\bR\tcommitted\x12\x1a\n" +
+	"\bcomplete\x18\x05 \x01(\bR\bcomplete\"\xd9\x01\n" +
 	"\x0fOffsetsResponse\x12C\n" +
 	"\aanswers\x18\x01 \x03(\v2).trivium.datagroup.OffsetsResponse.AnswerR\aanswers\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x1ak\n" +
 	"\x06Answer\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x1c\n" +
 	"\ttimestamp\x18\x02 \x01(\x03R\ttimestamp\x12+\n" +
-	"\x05error\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\"\xb5\x02\n" +
+	"\x05error\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\"\xd6\x02\n" +
 	"\vReadRequest\x129\n" +
 	"\x05parts\x18\x01 \x03(\v2#.trivium.datagroup.ReadRequest.PartR\x05parts\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1b\n" +
 	"\tmax_bytes\x18\x03 \x01(\x03R\bmaxBytes\x12\x16\n" +
 	"\x06strict\x18\x04 \x01(\bR\x06strict\x12\x1c\n" +
-	"\tcommitted\x18\x05 \x01(\bR\tcommitted\x1a|\n" +
+	"\tcommitted\x18\x05 \x01(\bR\tcommitted\x12\x1f\n" +
+	"\vacross_gaps\x18\x06 \x01(\bR\n" +
+	"acrossGaps\x1a|\n" +
 	"\x04Part\x12?\n" +
 	"\tpartition\x18\x01 \x01(\v2!.trivium.datagroup.TopicPartitionR\tpartition\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1b\n" +

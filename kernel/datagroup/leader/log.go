@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
@@ -46,40 +47,44 @@ func (l *Leader) OpenLog(ctx context.Context, id datagroup.Partition, revision u
 }
 
 // resolve returns the offset of a point and its record's timestamp, or -1 for each that does not
-// exist. With committed, the partition ends at its last stable offset.
-func (p *partitionLog) resolve(point datagroup.LogPoint, time int64, committed bool) (offset, timestamp int64, err error) {
+// exist. See datagroup.LogQuery.
+func (p *partitionLog) resolve(q *datagrouppb.OffsetsRequest_Query) (offset, timestamp int64, err error) {
 	start, end := p.Bounds()
-	if committed {
+	if q.Complete {
+		start = p.CompleteStart()
+	}
+	if q.Committed {
 		end, _ = p.Stable()
 	}
-	switch point {
+
+	switch datagroup.LogPoint(q.Point) {
 	case datagroup.LogStart:
 		return start, -1, nil
 	case datagroup.LogEnd:
 		return end, -1, nil
 	case datagroup.LogTime:
-		offset, timestamp, err = p.TimeOffset(time)
+		offset, timestamp, err = p.TimeOffsetFrom(start, q.Time)
 	case datagroup.LogNewest:
-		offset, timestamp, err = newest(p.Partition)
+		offset, timestamp, err = newest(p.Partition, start)
 	default:
 		err = kernel.Errorf(kernel.CodeInvalid, "topic", p.topic.Name, "unknown offset query")
 	}
-	if err != nil || timestamp < 0 || (committed && offset >= end) {
+	if err != nil || timestamp < 0 || (q.Committed && offset >= end) {
 		return -1, -1, err
 	}
 	return offset, timestamp, nil
 }
 
-// newest finds the first record with the highest timestamp by binary search over time.
-func newest(p *store.Partition) (offset, timestamp int64, err error) {
-	offset, timestamp, err = p.TimeOffset(0)
+// newest finds the first record with the highest timestamp from start on, by binary search over time.
+func newest(p *store.Partition, start int64) (offset, timestamp int64, err error) {
+	offset, timestamp, err = p.TimeOffsetFrom(start, 0)
 	if err != nil || timestamp < 0 {
 		return -1, -1, err
 	}
 
 	for top := int64(math.MaxInt64); timestamp < top; {
 		ts := top - (top-timestamp)/2
-		switch o, t, err := p.TimeOffset(ts); {
+		switch o, t, err := p.TimeOffsetFrom(start, ts); {
 		case err != nil:
 			return -1, -1, err
 		case t >= ts:

@@ -96,7 +96,7 @@ func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kerne
 			from.Kind = kernel.AtEnd
 		}
 
-		offset, err := p.Offset(from)
+		offset, err := p.OffsetFrom(p.CompleteStart(), from)
 		if log.AsPending(err) != nil {
 			r.parts[i].from = from
 		} else if err != nil {
@@ -215,7 +215,7 @@ func (r *replayReader) progress() []store.Progress {
 	list := make([]store.Progress, len(r.parts))
 	for i := range r.parts {
 		p := &r.parts[i]
-		start, _ := p.Bounds()
+		start := p.CompleteStart()
 		end, _ := p.Stable()
 		next := min(max(p.cursor.Offset(), start), end)
 		list[i] = store.Progress{Partition: p.Index(), Start: start, End: end, Floor: next, Unsettled: p.Messages(next)}
@@ -391,7 +391,7 @@ func (p *replayPartition) resolveStart() bool {
 	if p.from.Kind == 0 {
 		return true
 	}
-	offset, err := p.Offset(p.from)
+	offset, err := p.OffsetFrom(p.CompleteStart(), p.from)
 	if err != nil {
 		return false
 	}

@@ -302,7 +302,7 @@ func (s service) Offsets(ctx context.Context, req *datagrouppb.OffsetsRequest) (
 			return nil, err
 		}
 		if err == nil {
-			a.Offset, a.Timestamp, err = p.resolve(datagroup.LogPoint(q.Point), q.Time, q.Committed)
+			a.Offset, a.Timestamp, err = p.resolve(q)
 		}
 		a.Error, res.Answers = kernelpb.NewError(err), append(res.Answers, a)
 	}

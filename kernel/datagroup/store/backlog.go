@@ -41,7 +41,7 @@ func (rep *Replica) Backlog(id ShareGroupID) (b Backlog) {
 		if floor >= end {
 			continue
 		}
-		span += end - floor
+		span += end - floor - w.part.Gaps().Count(floor, end)
 		b.Bytes += w.part.Log.BytesFrom(floor) - w.part.Log.BytesFrom(end)
 		if at := w.timestampAt(floor); at > 0 && (b.Oldest == 0 || at < b.Oldest) {
 			b.Oldest = at

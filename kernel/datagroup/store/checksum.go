@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -50,6 +51,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	c.Index = m.Index()
 	c.Start = p.Log.Start()
 	c.End = p.Log.End()
+	gaps := p.Gaps()
 	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.state.shares, p) })
 	m.Unlock()
 
@@ -72,7 +74,11 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 			if err != nil {
 				return c, kernel.Errorf(kernel.CodeCorrupt, "partition", fmt.Sprint(id), "%v", err)
 			}
-			_, _ = sum.Write(batch) // never fails
+			if record.BaseOffset(batch) >= gaps.End() {
+				_, _ = sum.Write(batch) // never fails
+			} else if err := sumRemaining(sum, batch, c.Start, gaps); err != nil {
+				return c, kernel.Errorf(kernel.CodeCorrupt, "partition", fmt.Sprint(id), "%v", err)
+			}
 			at, rest = record.LastOffset(batch)+1, more
 		}
 
@@ -81,9 +87,35 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 		}
 	}
 
+	if now := p.Gaps(); now != gaps && now.Count(c.Start, c.End) > gaps.Count(c.Start, c.End) {
+		return c, kernel.Errorf(kernel.CodeOutOfRange, "partition", fmt.Sprint(id), "records were removed during the checksum")
+	}
+
 	c.Records = sum.Sum64()
 	c.Windows, err = receive(ctx, windows)
 	return c, err
+}
+
+// sumRemaining adds the records of a batch that are neither below start nor in a gap. The batch itself differs between a
+// replica that has rewritten its files and one that has yet to.
+func sumRemaining(sum *xxhash.Digest, batch []byte, start int64, gaps *fsm.Gaps) error {
+	if record.IsControl(batch) {
+		return nil
+	}
+
+	var records record.Iter
+	if err := records.Reset(batch, nil); err != nil {
+		return err
+	}
+
+	var remaining kernel.BatchWriter
+	for records.SkipTo(start); records.Next(); {
+		if v := records.View(); gaps.Count(v.Offset, v.Offset+1) == 0 {
+			remaining.Append(v)
+		}
+	}
+	_, _ = sum.Write(remaining.Bytes(0)) // never fails
+	return records.Err()
 }
 
 // StateChecksum returns the checksums of the tables with the KV state, and of all windows, as of one log index.

@@ -99,7 +99,10 @@ func (s *shard) handle(e *event) {
 	case fsm.EventOutcomes:
 		s.applyOutcomes(p, e.Outcomes, e.Offset)
 	case fsm.EventTrimmed:
+		p.stuck.gaps = e.Gaps
 		s.trimmed(p, e.Offset)
+	case fsm.EventGaps:
+		s.applyGaps(p, e.Gaps, e.Offset)
 	case fsm.EventPartition:
 		s.addPartition(p)
 	case fsm.EventGroup:
@@ -108,6 +111,9 @@ func (s *shard) handle(e *event) {
 		s.addWindow(sg, &window{Window: e.Window, part: p})
 	case fsm.EventOwner:
 		sg.owner = e.Owner
+		for _, w := range sg.windows {
+			w.part.forgetExpired()
+		}
 		s.floorsMoved(t)
 	case fsm.EventRetention:
 		s.setRetention(p, e.Retention)

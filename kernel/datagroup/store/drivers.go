@@ -151,6 +151,7 @@ func (d *drivers) compact(c *compactor) {
 		case <-c.wake:
 			c.g.losses.step(d.ctx)
 			c.step(d.ctx)
+			c.removeSettled(d.ctx)
 		case <-d.ctx.Done():
 			return
 		}

@@ -49,6 +49,8 @@ type compactor struct {
 
 	inputs heldInputs
 
+	rewriteStart int64 // like burstStart, for the steps of the rewriter
+
 	retainMu  sync.Mutex // held by Replica.Retain
 	retainers map[PartitionID]*log.Retainer
 }

@@ -320,95 +320,9 @@ func (p *proposer) split(set *TargetSet, bytes int64) (open []PartitionID, full 
 	return open, full
 }
 
-// sizes holds cumulative payload sizes for a byte-limited window, 8 bytes per record
-// from the ack floor. It is filled on first use and as records arrive.
-type sizes struct {
-	base int64   // offset of the first
-	sums []int64 // sums[i] is the bytes of the records base..base+i
-	// partial means that further records cannot be read now. They count as empty.
-	partial bool
-}
-
-// to returns the bytes of the records below offset, from base on.
-func (s *sizes) to(offset int64) int64 {
-	i := min(offset-s.base, int64(len(s.sums)))
-	if i <= 0 {
-		return 0
-	}
-	return s.sums[i-1]
-}
-
-// size returns the bytes of first..last.
-func (s *sizes) size(first, last int64) int64 { return s.to(last+1) - s.to(first) }
-
-// measured returns the sizes of the records below end.
-func (w *window) measured(end int64) *sizes {
-	if w.sizes == nil || w.sizes.base < w.part.CopiedEnd() {
-		w.sizes = &sizes{base: w.measuredFrom()}
-	}
-	s := w.sizes
-	if gone := w.AckFloor() - s.base; gone > 1024 && gone > int64(len(s.sums))/2 {
-		s.forget(min(gone, int64(len(s.sums))))
-	}
-
-	next := s.base + int64(len(s.sums))
-	if s.partial && next < w.AckFloor() { // they were settled meanwhile
-		*s = sizes{base: w.measuredFrom()}
-		next = s.base
-	}
-	if next >= end {
-		return s
-	}
-
-	if w.peekCursor == nil {
-		w.peekCursor = w.part.Log.Cursor()
-	}
-	sum := s.to(next)
-	s.partial = false
-
-	for next < end {
-		w.peekCursor.SeekTo(next)
-		v, err := w.peekCursor.Next()
-		if w.part.awaitReadable(err) {
-			s.partial = true
-			break
-		}
-
-		reach, size := end, int64(0) // undecodable records count as empty
-		switch {
-		case err != nil:
-			reach = min(end, undecodableEnd(err, next)+1)
-		case v != nil:
-			reach = min(end, v.Offset)
-			size = int64(len(v.Value))
-		}
-
-		for ; next < reach; next++ {
-			s.sums = append(s.sums, sum)
-		}
-		if err == nil && v != nil && next < end {
-			sum += size
-			s.sums = append(s.sums, sum)
-			next++
-		}
-	}
-	w.releasePeek()
-	return s
-}
-
 // measuring reports whether the sizes of some records are not known yet.
 func (sg *shareGroup) measuring() bool {
 	return slices.ContainsFunc(sg.windows, func(w *window) bool { return w.sizes != nil && w.sizes.partial })
-}
-
-// forget drops the sizes of the first n records.
-func (s *sizes) forget(n int64) {
-	gone := s.sums[n-1]
-	sums := make([]int64, len(s.sums)-int(n))
-	for i := range sums {
-		sums[i] = s.sums[int(n)+i] - gone
-	}
-	s.base, s.sums = s.base+n, sums
 }
 
 // readyBytes returns the payload size of a window's available and waiting records.

@@ -19,6 +19,8 @@ type Obstacles struct {
 	Denied bool
 	// Retries is nil unless consumers keep failing, and accept nothing. That does not occur in a healthy group.
 	Retries *Retries
+	// KeptHistory is nil unless an unsettled record keeps much more than the retention allows.
+	KeptHistory *KeptHistory
 }
 
 // obstacleStat holds the Obstacles of a share group for other goroutines.
@@ -45,6 +47,7 @@ func (rep *Replica) Obstacles(id ShareGroupID) Obstacles {
 		DeadLettered:    st.deadLettered.Load(),
 		Denied:          st.denied.Load(),
 		Retries:         sg.stat.retries.futile(),
+		KeptHistory:     sg.keptHistory(),
 	}
 	if guard := st.guard.Load(); guard != nil {
 		rep.prop.mu.Lock()

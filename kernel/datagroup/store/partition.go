@@ -21,7 +21,7 @@ func (rep *Replica) PartitionOf(id kernel.TopicID, index int32) (*Partition, err
 	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "partition %d is not on this replica", index)
 }
 
-// PartitionUsage returns a partition's start offset and its size in bytes on this
+// PartitionUsage returns a partition's CompleteStart and its size in bytes on this
 // replica, without allocating. ok is false if the partition does not exist.
 func (rep *Replica) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
 	return rep.fsm.PartitionUsage(id, index)
@@ -32,6 +32,14 @@ func (p *Partition) ID() PartitionID { return p.p.ID }
 
 // Bounds returns the first readable offset and the next offset to be assigned.
 func (p *Partition) Bounds() (start, end int64) { return p.p.Log.Start(), p.p.Log.End() }
+
+// CompleteStart returns the offset at which the complete history starts. Between the start of Bounds and this offset,
+// retention has removed settled records behind unsettled ones. A reader that expects consecutive records must begin
+// here. The result rises before any such record disappears, so a reader checks it after its read.
+func (p *Partition) CompleteStart() int64 { return p.p.CompleteStart() }
+
+// Removed returns how many offsets between the start and CompleteStart retention has removed.
+func (p *Partition) Removed() int64 { return p.p.Gaps().Count(p.Bounds()) }
 
 // Read appends whole stored batches to dst, beginning with the one that contains offset, until maxBytes is reached. The
 // first batch is appended even if it is larger. At the end of the log nothing is appended. Errors: CodeOutOfRange,
@@ -79,12 +87,12 @@ func (p *Partition) translate(err error) error {
 	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.ID), "%v", err)
 }
 
-// TimeOffset returns the first record with a timestamp of at least ts (ms), or the end
+// TimeOffsetFrom returns the first record at or after from with a timestamp of at least ts (ms), or the end
 // offset and -1. Unreadable records give Read's errors rather than being skipped. It waits for
 // records in the object store, unless that fails.
-func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
+func (p *Partition) TimeOffsetFrom(from, ts int64) (offset, timestamp int64, err error) {
 	err = awaitLoaded(func() (err error) {
-		offset, timestamp, err = p.p.Log.TimeOffset(ts)
+		offset, timestamp, err = p.p.Log.TimeOffsetFrom(from, ts)
 		return err
 	})
 	return offset, timestamp, p.translate(err)
@@ -124,9 +132,13 @@ func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 }
 
 // Offset resolves a position to an offset between the start and the last stable offset. Its
-// errors are those of TimeOffset. With an error, the offset may be too low.
+// errors are those of TimeOffsetFrom. With an error, the offset may be too low.
 func (p *Partition) Offset(to kernel.Position) (int64, error) {
-	start := p.p.Log.Start()
+	return p.OffsetFrom(p.p.Log.Start(), to)
+}
+
+// OffsetFrom is like Offset, but takes start for the start of the partition.
+func (p *Partition) OffsetFrom(start int64, to kernel.Position) (int64, error) {
 	end, outcomes := p.p.Stable()
 	switch to.Kind {
 	case kernel.AtEnd:
@@ -136,7 +148,7 @@ func (p *Partition) Offset(to kernel.Position) (int64, error) {
 	case kernel.AtOffset:
 		return min(max(to.Value, start), end), nil
 	case kernel.AtTime:
-		offset, _, err := p.TimeOffset(to.Value)
+		offset, _, err := p.TimeOffsetFrom(start, to.Value)
 		return min(max(offset, start), end), err
 	case kernel.AtArrival:
 		var b log.AppendBoundary
@@ -144,7 +156,7 @@ func (p *Partition) Offset(to kernel.Position) (int64, error) {
 			b, err = p.p.topic.shard.arrivals.boundary(&p.p.Partition, to.Value)
 			return err
 		})
-		return min(b.Offset, end), p.translate(err)
+		return min(max(b.Offset, start), end), p.translate(err)
 	}
 	return start, nil
 }

@@ -23,7 +23,7 @@ import (
 // An entry goes through these states:
 //
 //	open       It takes more content. There is always exactly one open entry.
-//	full       It has reached entryCap, and waits for its turn.
+//	full       It has reached entryCap or was closed early, and waits for its turn.
 //	in flight  Raft has it. The state machine takes its proposal when it applies the entry.
 //	unknown    Raft has failed it, but a later leader may still commit it.
 //	resolved   It was applied, or certainly not applied, or unknownTimeout has passed. The
@@ -183,10 +183,15 @@ func (p *proposer) admit() error {
 // entryFor returns the open entry, or a new one if it is full.
 func (p *proposer) entryFor(size int) *pendingEntry {
 	if e := p.open; e.size+size > entryCap && !e.empty() {
-		p.full = append(p.full, e)
-		p.open = p.newEntry()
+		p.closeEntry()
 	}
 	return p.open
+}
+
+// closeEntry makes the open entry full, and opens the next. The caller holds mu.
+func (p *proposer) closeEntry() {
+	p.full = append(p.full, p.open)
+	p.open = p.newEntry()
 }
 
 // added accounts for a record, batch or command of size bytes that was added to e. It marks e as urgent, because a
@@ -251,12 +256,7 @@ func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan fsm.Co
 // commandIn is like command, but fails unless this node leads in term. A term of 0 stands for any term.
 func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
-	otherTerm := term != 0 && term != p.term
-	if p.stopped || p.term == 0 || otherTerm {
-		err := errNotLeading
-		if p.stopped {
-			err = errStopped
-		}
+	if err := p.checkTerm(term); err != nil {
 		p.mu.Unlock()
 		return nil, err
 	}
@@ -269,6 +269,17 @@ func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID)
 		p.SendDue()
 	}
 	return ch, nil
+}
+
+// checkTerm returns an error unless this node leads in term, or in any term if that is 0. The caller holds mu.
+func (p *proposer) checkTerm(term uint64) error {
+	switch {
+	case p.stopped:
+		return errStopped
+	case p.term == 0, term != 0 && term != p.term:
+		return errNotLeading
+	}
+	return nil
 }
 
 // request adds a command to a pending entry. The caller holds mu.

@@ -58,6 +58,9 @@ func (s *shard) setRetention(p *partition, r kernel.Retention) {
 		c.size = sizeSearch{lowered: leads && isLower(r.Bytes, c.retention.Bytes) && p.Log.Bytes() > r.Bytes}
 	}
 
+	if r != c.retention {
+		p.forgetExpired()
+	}
 	c.retention = r
 	s.floorMoved(p)
 }
@@ -195,11 +198,15 @@ func (s *shard) sweep() {
 		usage = &budgetUsage{segments: make(map[uint64]int64)}
 	}
 
+	var stuck []*partition
 	for _, t := range s.topics {
 		for _, p := range t.state.parts {
 			r := &p.trim.retention
 			if p.Log.Start() == p.Log.End() {
 				continue
+			}
+			if p.mayKeepHistory() {
+				stuck = append(stuck, p)
 			}
 
 			count := usage != nil && r.Evictable
@@ -210,15 +217,16 @@ func (s *shard) sweep() {
 			start := s.deletable(p)
 			s.trim(p, start)
 			if count {
-				_, owned := s.floors(p)
-				usage.add(p, max(start, p.trim.asked), owned)
+				usage.add(p, p.settledIn(max(start, p.trim.asked, p.stuck.expired), p.historyEnd()))
 			}
 		}
 	}
 	s.evictable.Store(usage)
+	s.stuck.Store(&stuck)
 }
 
-// deletable returns the offset below which retention allows deletion.
+// deletable returns the offset below which retention allows deletion. If an unsettled record prevents more, it
+// notes how much for the rewriter.
 func (s *shard) deletable(p *partition) int64 {
 	r := p.trim.retention
 	start, end := p.Log.Start(), p.Log.End()
@@ -226,6 +234,7 @@ func (s *shard) deletable(p *partition) int64 {
 	if r.Age > 0 && kernel.ClockAgreed() {
 		old = s.olderThan(p, r.Age)
 	}
+	old = max(old, p.stuck.expired)
 
 	bounded := (r.Bytes > 0 && p.Log.Bytes() > r.Bytes) || (r.Evictable && s.budget.cut.Load() != nil)
 	if !r.Delete && old <= start && !bounded {
@@ -235,6 +244,9 @@ func (s *shard) deletable(p *partition) int64 {
 	used, owned := s.floors(p)
 	if bounded {
 		old = max(old, s.keepWithin(p, owned))
+	}
+	if old > owned {
+		p.expire(old)
 	}
 	if r.Delete && used < math.MaxInt64 {
 		start = max(start, used)
@@ -366,10 +378,10 @@ type budgetUsage struct {
 	segments map[uint64]int64 // by segment id
 }
 
-// add counts the records of p in [from, to).
-func (u *budgetUsage) add(p *partition, from, to int64) {
-	for id, bytes := range p.Log.SegmentBytes(from, to) {
-		u.segments[id] += bytes
+// add counts settled records of p.
+func (u *budgetUsage) add(p *partition, part settledPart) {
+	for id, bytes := range p.Log.SegmentBytes(part.from, part.to) {
+		u.segments[id] += int64(float64(bytes) * part.fraction)
 	}
 }
 
@@ -490,16 +502,26 @@ func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-ch
 	return ch, nil
 }
 
-// unlessChanging proposes a shard's command, or returns errChanging while changes of the
-// topic are in flight.
+// unlessChanging proposes a shard's command, or returns errChanging while changes of the topic are in flight. Without
+// such changes the shard has seen all earlier ones, and every later one follows the command in the log. A term of 0 stands
+// for any term.
 func (p *proposer) unlessChanging(term uint64, body []byte, topic kernel.TopicID) (<-chan fsm.CommandResult, error) {
-	p.mu.Lock()
-	changing := p.changes[topic] > 0
-	p.mu.Unlock()
-	if changing { // otherwise the shard has seen all seeks, since only it makes them
-		return nil, errChanging
+	p.mu.Lock() // held from the check to the request, so that no change comes between them
+	err := p.checkTerm(term)
+	if p.changes[topic] > 0 {
+		err = errChanging
 	}
-	return p.commandIn(term, body)
+	if err != nil {
+		p.mu.Unlock()
+		return nil, err
+	}
+
+	ch := p.request(p.entryFor(len(body)), body)
+	p.closeEntry() // within one entry, a later seek would be applied before the command
+	p.mu.Unlock()
+
+	p.SendDue()
+	return ch, nil
 }
 
 // trimRequest is a trim to be logged.

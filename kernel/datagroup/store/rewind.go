@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -13,7 +14,8 @@ import (
 
 // Rewind durably moves a group in every partition. Earlier records become settled, later
 // ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
-// deliveries are ignored. It returns how many settled offsets become unsettled.
+// deliveries are ignored. It returns how many settled records become unsettled, without
+// those that retention has removed.
 // Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
 func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) (restored int64, err error) {
 	sg := rep.shareGroup(id)
@@ -24,28 +26,37 @@ func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Posit
 	if err != nil {
 		return 0, err
 	}
-	return rep.seek(ctx, sg, offsets)
+	return rep.seek(ctx, sg, func() map[int32]int64 { return offsets })
 }
 
 // RewindPartitions is like Rewind, but moves the group only in the given partitions. Offsets are clamped to the bounds
 // of the log.
+//
+// The offsets are those of a Kafka client, for which the log starts with the complete history. That start stands for the
+// true start, because a reset to the earliest offset must not discard the unsettled records before it.
 func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) (restored int64, err error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
 		return 0, fsm.ShareGroupNotFound(id)
 	}
-	return rep.seek(ctx, sg, offsets)
+	return rep.seek(ctx, sg, func() map[int32]int64 {
+		offsets := maps.Clone(offsets)
+		for index, offset := range offsets {
+			if w := sg.window(index); w != nil && w.part.isKafkaStart(offset) {
+				offsets[index] = 0
+			}
+		}
+		return offsets
+	})
 }
 
-func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]int64) (restored int64, err error) {
+// seek moves a group to the offsets that a function returns on the shard, by partition index.
+func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets func() map[int32]int64) (restored int64, err error) {
 	s := sg.topic.shard
 	var want []uint64
 	var moved <-chan fsm.CommandResult
 	err = errStopped
-	s.call(func() {
-		want, moved, err = s.rewind(sg, offsets)
-		restored = sg.settledFrom(offsets) // the seeks are not applied yet
-	})
+	s.call(func() { want, moved, err = s.rewind(sg, offsets()) })
 	if err != nil {
 		return 0, err
 	}
@@ -57,26 +68,18 @@ func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]
 	s.call(func() {
 		err = nil
 		for i, w := range sg.windows {
-			if i < len(want) && w.seeks < want[i] {
+			if i >= len(want) || want[i] == 0 {
+				continue
+			}
+
+			restored += w.restored
+			if w.seeks < want[i] {
 				err = kernel.Errorf(kernel.CodeUnavailable, "group", sg.Address().Group,
 					"the group was rewound concurrently; try again")
 			}
 		}
 	})
 	return restored, err
-}
-
-// settledFrom counts the settled offsets that the log still has, from the given one of each partition on.
-func (sg *shareGroup) settledFrom(offsets map[int32]int64) (n int64) {
-	for _, w := range sg.windows {
-		from, ok := offsets[w.part.Index]
-		from = max(from, w.part.Log.Start(), w.part.trim.asked)
-		if ok && from < w.known {
-			unsettled := w.Unsettled(w.known) - w.Unsettled(from)
-			n += w.known - from - unsettled
-		}
-	}
-	return n
 }
 
 // positions resolves a position to an offset per partition. If the error wraps a log.PendingError,

@@ -87,6 +87,8 @@ type shard struct {
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
+	stuck atomic.Pointer[[]*partition] // those that mayKeepHistory at the last sweep; for the rewriter
+
 	paused   bool // see Replica.PauseDelivery
 	finished bool // nothing is delivered any more
 	claims   claimPeriod
@@ -475,16 +477,21 @@ func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 	}
 
 	floor := w.AckFloor()
-	var skipped int64 // unsettled records that a seek moves past
+	var skipped int64   // unsettled records that a seek moves past
+	var remaining int64 // the other unsettled records
 	if st.Seek && st.SeekEpoch == w.SeekEpoch()+1 {
 		sg.markStale(w)
 		skipped = w.Unsettled(st.SeekTo)
+		remaining = w.Unsettled(max(w.known, st.SeekTo)) - skipped
 	}
 	if w.Apply(st) && st.Seek {
 		s.countDiscarded(sg, kernel.DiscardPurged, skipped)
 		sg.stat.retries.reset()
 		w.onSeek()
 		w.exclude(0)
+		p.stuck.gaps.Settle(w.Window, 0)
+		p.forgetExpired()
+		w.restored = w.Unsettled(w.known) - remaining
 	}
 
 	s.endSettledAbandoned(sg, w)
@@ -542,6 +549,7 @@ func (s *shard) addShare(sg *shareGroup) {
 func (s *shard) addWindow(sg *shareGroup, w *window) {
 	w.known = w.part.visibleEnd()
 	w.exclude(0)
+	w.part.forgetExpired()
 	s.endFetches(sg, nil) // they did not ask for this partition
 	sg.add(w)
 	if sg.group != nil {
@@ -635,6 +643,7 @@ func (s *shard) lead(term uint64) {
 	for _, t := range s.topics {
 		for _, p := range t.state.parts {
 			p.trim.asked = 0 // an earlier term's trim may have been lost
+			p.forgetExpired()
 		}
 		s.floorsMoved(t)
 		for _, sg := range t.state.shares {
@@ -679,6 +688,7 @@ func (s *shard) stepDown(reason error) {
 	s.urgent = false
 	s.cuts = s.cuts[:0]
 	s.clearTrimQueue()
+	s.stuck.Store(nil)
 	s.commitQoS2() // fails, which notifies the waiters
 
 	for _, t := range s.topics {

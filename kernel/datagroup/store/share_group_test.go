@@ -434,10 +434,10 @@ func TestReaders(t *testing.T) {
 		if n := len(packetIDs); n < 7 || packetIDs[n-1] != 9 {
 			t.Fatalf("read records %v, want at least 3 to 9", packetIDs)
 		}
-		if off, ts, err := p.TimeOffset(1004); off != 4 || ts != 1004 || err != nil {
+		if off, ts, err := p.TimeOffsetFrom(0, 1004); off != 4 || ts != 1004 || err != nil {
 			t.Fatalf("TimeOffset(1004) = %d, %d, %v, want 4, 1004", off, ts, err)
 		}
-		if off, ts, err := p.TimeOffset(5000); off != 10 || ts != -1 || err != nil {
+		if off, ts, err := p.TimeOffsetFrom(0, 5000); off != 10 || ts != -1 || err != nil {
 			t.Fatal("TimeOffset(5000) did not return offset 10 and timestamp -1")
 		}
 

@@ -50,5 +50,6 @@ func TestStorageFaultHistoriesCatch(t *testing.T) {
 		Env:     []string{"TEST_HISTORIES=1000", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestStorageFaultHistories.*\n.*TEST_SEED.*`,
 	}, "unreadable-skipped", "loss-without-operator", "merge-given-up-alone",
-		"merge-never-cancelled", "short-log-opens", "tail-not-rewritten")
+		"merge-never-cancelled", "short-log-opens", "tail-not-rewritten",
+		"rewrite-unchecked", "rewrite-during-change", "seek-forgets-gaps")
 }

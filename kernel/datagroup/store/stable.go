@@ -82,14 +82,16 @@ func (p *Partition) Stable() (offset int64, aborted func(offset int64) bool) {
 	return offset, o.IsAborted
 }
 
-// Messages returns the number of stable offsets from the given one on, without markers and
-// aborted records.
+// Messages returns the number of stable offsets from the given one on, without markers,
+// aborted records and the records that retention has removed.
 func (p *Partition) Messages(from int64) int64 {
 	from = max(from, p.p.Log.Start())
 	stable, o := p.p.Stable()
-	n := stable - from
+	gaps := p.p.Gaps()
+	n := stable - from - gaps.Count(from, stable)
 	for r := range o.Excluded(from) {
-		n -= max(0, min(r.Last+1, stable)-r.First)
+		end := min(r.Last+1, stable)
+		n -= max(0, end-r.First) - gaps.Count(r.First, end)
 	}
 	return max(n, 0)
 }
@@ -104,14 +106,15 @@ func (p *Partition) WatchStable(offset int64, ready chan<- struct{}) (cancel fun
 	return p.Watch(max(offset, end), ready)
 }
 
-// CommittedCursor is a Cursor that skips aborted records and ends at the last stable offset.
+// CommittedCursor is a Cursor over the complete history. It skips aborted records and ends at the last stable offset.
 type CommittedCursor struct{ Cursor }
 
 // Next returns the next committed record, or nil if there is none yet.
 func (c CommittedCursor) Next() (*kernel.View, error) {
 	for {
 		stable, o := c.p.p.Stable()
-		from := c.Offset()
+		from := max(c.Offset(), c.p.p.Gaps().End())
+		c.SeekTo(from)
 		if o != nil && from >= stable {
 			return nil, nil
 		}

@@ -10,13 +10,16 @@ type StoredBytes struct {
 }
 
 // StoredBytes measures each set of topics, and skips those that the group does not have. Records
-// whose trim has been proposed do not count. Only the leader's figures are meaningful. ok is false if
+// whose trim has been proposed do not count, nor do those that await the rewriter.
+// Only the leader's figures are meaningful. ok is false if
 // the replica has stopped.
 func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, ok bool) {
 	type extent struct {
-		set         int
-		p           *partition
-		start, kept int64 // offsets
+		set     int
+		p       *partition
+		start   int64
+		history settledPart
+		expired settledPart // awaits the rewriter
 	}
 
 	var extents []extent
@@ -24,9 +27,13 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 		ran := s.call(func() {
 			for _, t := range topics {
 				for _, p := range t.state.parts {
-					if start, kept := s.history(p); start < p.Log.End() {
-						extents = append(extents, extent{t.set, p, start, kept})
+					start := max(p.Log.Start(), p.trim.asked)
+					if start == p.Log.End() {
+						continue
 					}
+
+					expired := p.settledIn(max(start, p.stuck.examined), p.removableEnd())
+					extents = append(extents, extent{t.set, p, start, p.settledIn(s.history(p)), expired})
 				}
 			}
 		})
@@ -37,11 +44,9 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 
 	stored = make([]StoredBytes, len(sets))
 	for _, e := range extents { // outside the shards, because it visits every unflushed batch
-		kept := e.p.Log.BytesFrom(e.kept)
-		stored[e.set].Kept += kept
-		if e.start < e.kept {
-			stored[e.set].History += max(e.p.Log.BytesFrom(e.start)-kept, 0)
-		}
+		history := e.history.bytes(e.p)
+		stored[e.set].Kept += max(e.p.Log.BytesFrom(e.start)-history-e.expired.bytes(e.p), 0)
+		stored[e.set].History += history
 	}
 	return stored, true
 }
@@ -79,14 +84,13 @@ func (rep *Replica) byShard(sets [][]kernel.TopicID) map[*shard][]topicInSet {
 }
 
 // history returns the offsets of a partition's default replay history, which may be empty. All
-// records from end on are kept.
+// records from end on are kept, and so are the unsettled ones below it.
 func (s *shard) history(p *partition) (start, end int64) {
-	start = max(p.Log.Start(), p.trim.asked)
+	start = max(p.Log.Start(), p.trim.asked, p.stuck.expired)
 	if !p.trim.retention.Evictable {
 		return start, start
 	}
-	_, owned := s.floors(p)
-	return start, max(start, min(owned, p.Log.End()))
+	return start, max(start, p.historyEnd())
 }
 
 func (s *shard) trimHistory(p *partition, part float64) {
@@ -102,5 +106,10 @@ func (s *shard) trimHistory(p *partition, part float64) {
 		}
 		end = min(at, end)
 	}
-	s.trim(p, end)
+
+	_, owned := s.floors(p)
+	if end > owned {
+		p.expire(end)
+	}
+	s.trim(p, min(end, owned))
 }

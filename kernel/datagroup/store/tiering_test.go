@@ -228,7 +228,7 @@ func TestOutageSkipsNothingAndStallsNoOtherQueue(t *testing.T) {
 
 			p, err := x.g.Partition(part)
 			must(t, err)
-			if _, _, err := p.TimeOffset(0); kernel.CodeOf(err) != kernel.CodeUnavailable {
+			if _, _, err := p.TimeOffsetFrom(0, 0); kernel.CodeOf(err) != kernel.CodeUnavailable {
 				t.Errorf("a search by time gives %v, want CodeUnavailable", err)
 			}
 			if s := x.g.TierStatus(); s.LocalOnlyBytes == 0 {

@@ -29,8 +29,12 @@ type partition struct {
 	oldest atomic.Pointer[stampedOffset] // the last result of oldestTime
 	young  *stampedOffset                // the last search of firstYoung; owned by the compactor
 
+	rewrite rewriteState                // owned by the rewriter
+	kept    atomic.Pointer[KeptHistory] // as of the rewriter's last round; usually nil
+
 	// Owned by the shard.
 	trim     trimState
+	stuck    stuckState
 	outcomes *fsm.Outcomes // of the last fsm.EventOutcomes; see seenOutcomes
 }
 

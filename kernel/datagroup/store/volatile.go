@@ -126,6 +126,7 @@ func (s *spiller) step(ctx context.Context) bool {
 	if !s.due() {
 		s.full.Store(false)
 		s.failing.Store(false)
+		s.removeSettled(ctx)
 		s.merge(ctx)
 		return true
 	}

@@ -250,7 +250,7 @@ func (t *truth) checkPartition(p *partition) {
 		switch v, err := cursor.Next(); {
 		case v != nil && v.Offset == offset:
 			t.is(place{p.ID, offset}, numberOf(v))
-		case err != nil || !t.lost[place{p.ID, offset}]:
+		case err != nil || (!t.lost[place{p.ID, offset}] && !t.removed[place{p.ID, offset}]):
 			t.w.failf("partition %d: offset %d is not stored: %v", p.ID, offset, err)
 		}
 	}
@@ -261,7 +261,7 @@ func (t *truth) checkPartition(p *partition) {
 	began := 0
 	for o := range p.Log.End() {
 		token, ok := t.content[place{p.ID, o}]
-		trimmed := t.w.disks != nil && o < p.Log.Start()
+		trimmed := t.w.disks != nil && (o < p.Log.Start() || t.removed[place{p.ID, o}])
 		if !ok && (trimmed || t.lost[place{p.ID, o}]) {
 			unobserved++
 			continue
@@ -308,7 +308,7 @@ func (t *truth) checkPartition(p *partition) {
 // truth.moved recorded.
 func (t *truth) checkWindow(g *worldShareGroup, w *window) {
 	for o := w.part.Log.Start(); o < w.part.Log.End(); o++ {
-		if w.Settled(o) != (g.settled[place{w.part.ID, o}] != 0) {
+		if w.Settled(o) != t.isSettled(g, place{w.part.ID, o}) {
 			t.w.failf("group %d, partition %d: Settled(%d) = %v, want the opposite", g.id, w.part.ID, o, w.Settled(o))
 		}
 	}
@@ -319,7 +319,7 @@ func (t *truth) checkWindow(g *worldShareGroup, w *window) {
 func (t *truth) checkStart(p *partition) {
 	for _, g := range t.groups {
 		for o := int64(0); g.owner && !g.turns && g.topic == p.topic.ID && o < p.Log.Start(); o++ {
-			if g.settled[place{p.ID, o}] == 0 {
+			if !t.isSettled(g, place{p.ID, o}) {
 				t.w.failf("partition %d: offset %d was trimmed before group %d settled it", p.ID, o, g.id)
 			}
 		}

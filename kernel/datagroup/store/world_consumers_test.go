@@ -182,6 +182,11 @@ func (s *worldConsumer) settle() {
 
 func (s *worldConsumer) settleRun(o kernel.Outcome, from, n int) {
 	for range n {
+		if s.w.disks.isStuck(s.held[from].place) {
+			from++
+			continue
+		}
+
 		at := *s.oldest(from)
 		s.held = slices.Delete(s.held, from, from+1)
 		s.group.release(s, &at)

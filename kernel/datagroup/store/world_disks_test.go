@@ -60,13 +60,16 @@ func RunStorageHistories(t *testing.T, dir DataDir) {
 		if w.rng.Intn(4) == 0 {
 			w.splits.dir, w.splits.left = &dir, 1
 		}
+		last.hasStuck = w.rng.Intn(2) == 0
+		last.chosen = map[*worldReplica]worldStep{}
 		w.disks = last
 	})
 
 	t.Logf("storage coverage: %+v", all)
 	enough := all.damaged > n && all.spells > n && all.removed > n/20 &&
 		all.cancelled > n/100 && all.putBack > n/50 && all.accepted > n/100 &&
-		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/20 && all.failedSyncs > n/10
+		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/20 && all.failedSyncs > n/10 &&
+		all.steps > n/5 && all.refusedSteps > n/20
 	if n >= 300 && !enough {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}
@@ -86,16 +89,23 @@ type worldDisks struct {
 	installed  bool       // another node has installed a checkpoint, whose segments only the victim may have
 	refusal    error      // of the last loss that was to be accepted
 	accepts    bool       // the operator accepts losses, and does not put files back
+
+	hasStuck   bool // see world_rewrite_test.go
+	chosen     map[*worldReplica]worldStep
+	lateGroups int
 }
 
 // worldDiskCoverage holds the coverage counters of storage faults.
-type worldDiskCoverage struct{ damaged, spells, removed, cancelled, putBack, accepted, void, failedSyncs int }
+type worldDiskCoverage struct {
+	damaged, spells, removed, cancelled, putBack, accepted, void, failedSyncs int
+	steps, refusedSteps                                                       int // of the rewriter
+}
 
 func (s *worldDiskCoverage) add(d *worldDisks) {
 	if d != nil {
 		*s = worldDiskCoverage{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed,
 			s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void,
-			s.failedSyncs + d.failedSyncs}
+			s.failedSyncs + d.failedSyncs, s.steps + d.steps, s.refusedSteps + d.refusedSteps}
 	}
 }
 
@@ -199,6 +209,10 @@ func (d *worldDisks) mayStart(n *worldNode) bool {
 func (d *worldDisks) act(n *worldNode) {
 	w := d.w
 	group := w.data[w.rng.Intn(len(w.data))]
+	if d.hasStuck {
+		d.actOnStuck(group)
+	}
+
 	var l *worldReplica
 	if n.runs() {
 		l = n.replica(group)

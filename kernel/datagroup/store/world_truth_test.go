@@ -34,6 +34,9 @@ type truth struct {
 
 	lost            map[place]bool // an operator has accepted their loss
 	lostDeadLetters bool           // the same for some dead letters
+
+	removed  map[place]bool          // by a step of the rewriter
+	keepsAll map[kernel.TopicID]bool // its retention was raised to no limit
 }
 
 // worldMessage is a message of a publisher.
@@ -93,6 +96,8 @@ func (t *truth) init(w *world) {
 	t.topics = map[PartitionID]kernel.TopicID{}
 	t.starts = map[PartitionID]int64{}
 	t.lost = map[place]bool{}
+	t.removed = map[place]bool{}
+	t.keepsAll = map[kernel.TopicID]bool{}
 }
 
 func (t *truth) addPart(id PartitionID, topic kernel.TopicID, index int32) {
@@ -190,6 +195,7 @@ func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 			}
 		case entry.SectionCommand:
 			t.command(r.Body)
+			t.stuckCommand(r.Body, r.Term == l.Term)
 			if t.w.disks != nil && r.Body[0] == fsm.CancelMergeCommand(0)[0] {
 				t.w.disks.cancelled++
 			}
@@ -268,7 +274,7 @@ func (t *truth) settlement(d *worldDataGroup, group ShareGroupID, part Partition
 func (t *truth) trim(part PartitionID, start int64) {
 	for _, g := range t.groups {
 		for o := t.starts[part]; g.owner && g.topic == t.topics[part] && o < start; o++ {
-			if g.settled[place{part, o}] == 0 {
+			if !t.isSettled(g, place{part, o}) {
 				t.w.failf("partition %d: offset %d was trimmed before group %d settled it", part, o, g.id)
 			}
 		}

@@ -130,13 +130,13 @@ func (s *Service) measureTopicsOf(
 	return byID
 }
 
-// missedRecords returns how far a committed offset is below the start of its partition. t may be nil.
+// missedRecords returns how far a committed offset is below the start that Kafka clients see. t may be nil.
 func missedRecords(t *status.Topic, o consumergroup.Offset) int64 {
 	bounds := boundsAt(t, o)
 	if bounds == nil {
 		return 0
 	}
-	return max(bounds.Start-o.Offset, 0)
+	return max(bounds.CompleteStart-o.Offset, 0)
 }
 
 // boundsAt returns the bounds of the partition of a committed offset, or nil if either is unknown. t may be nil.

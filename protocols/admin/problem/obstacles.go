@@ -46,6 +46,12 @@ var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
 		"See the consumers' logs, and correct them. " +
 			"To set a failing message aside, give the queue a delivery limit and a dead-letter exchange.",
 	},
+	statuspb.Obstacle_KIND_KEPT_HISTORY: {
+		KeptHistory, Warning, "An unacknowledged message keeps old messages", "", // see describeKeptHistory
+		"Let a consumer acknowledge the message, or reject it without requeuing. " +
+			"If a consumer holds it and hangs, close that consumer's connection. " +
+			"To set such messages aside, give the queue a consumer timeout, a delivery limit and a dead-letter exchange.",
+	},
 	statuspb.Obstacle_KIND_SESSION_LOG: {
 		Stuck, Error, "Messages of MQTT sessions are stuck", "The sessions do not get %s.",
 		"Look for another problem with stored records, and see the logs of the nodes.",
@@ -99,9 +105,12 @@ func (s *Service) describeObstacle(o *statuspb.Obstacle) (_ Problem, known bool)
 		Since:    time.UnixMilli(o.Since),
 		Advice:   texts.advice,
 	}
-	if o.Kind == statuspb.Obstacle_KIND_RETRIES {
+	switch o.Kind {
+	case statuspb.Obstacle_KIND_RETRIES:
 		p.Message = describeRetries(o)
-	} else {
+	case statuspb.Obstacle_KIND_KEPT_HISTORY:
+		p.Message = describeKeptHistory(o.KeptHistory)
+	default:
 		p.Message = fmt.Sprintf(texts.message, messages(o.Messages))
 	}
 
@@ -115,4 +124,17 @@ func (s *Service) describeObstacle(o *statuspb.Obstacle) (_ Problem, known bool)
 
 	p.Public = Text{p.Message, p.Advice}
 	return p, true
+}
+
+// describeKeptHistory names the message that keeps history, and says why retention does not remove that history.
+func describeKeptHistory(kept *statuspb.KeptHistory) string {
+	cause := "Retention cannot rewrite their files at present: other queues share them, the disk lacks room, or a rewrite has failed."
+	switch {
+	case kept.GetCompacted():
+		cause = "In a topic with key compaction, compaction and retention stop at such a message."
+	case kept.GetUploaded():
+		cause = "They are in the object store, where retention stops at such a message."
+	}
+	return fmt.Sprintf("The message at offset %d of partition %d is not acknowledged, and keeps about %d MiB of acknowledged messages. %s",
+		kept.GetOffset(), kept.GetPartition(), max(kept.GetBytes()>>20, 1), cause)
 }

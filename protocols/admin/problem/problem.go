@@ -74,6 +74,7 @@ const (
 	Stuck          Kind = "stuck"
 	NoProgress     Kind = "no_progress"
 	SharedClientID Kind = "shared_client_id"
+	KeptHistory    Kind = "kept_history"
 	FullQueue      Kind = "full_queue"
 	Refusals       Kind = "refusals"
 	Unchecked      Kind = "unchecked"
@@ -84,7 +85,7 @@ var kinds = []Kind{
 	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles,
 	Loopback, DefinitionsFile,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
-	FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
+	KeptHistory, FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
 }
 
 // Problem is one thing that is wrong.

@@ -170,5 +170,5 @@ func lagOf(t *status.Topic, o consumergroup.Offset) int64 {
 	if bounds == nil {
 		return 0
 	}
-	return bounds.End - max(o.Offset, bounds.Start)
+	return bounds.End - max(o.Offset, bounds.CompleteStart)
 }

@@ -34,25 +34,27 @@ const (
 	Obstacle_KIND_FULL                Obstacle_Kind = 1
 	Obstacle_KIND_DELIVERY            Obstacle_Kind = 2
 	Obstacle_KIND_DEAD_LETTERS        Obstacle_Kind = 3
-	Obstacle_KIND_HELD_DEAD_LETTERS   Obstacle_Kind = 4 // they have no permitted target
-	Obstacle_KIND_SESSION_LOG         Obstacle_Kind = 5 // the address has only a tenant
-	Obstacle_KIND_TRANSACTION         Obstacle_Kind = 6 // consumers wait behind an open Kafka transaction
-	Obstacle_KIND_RETRIES             Obstacle_Kind = 7 // consumers keep failing, and accept nothing
-	Obstacle_KIND_DENIED_DEAD_LETTERS Obstacle_Kind = 8 // a denial holds them
+	Obstacle_KIND_HELD_DEAD_LETTERS   Obstacle_Kind = 4  // they have no permitted target
+	Obstacle_KIND_SESSION_LOG         Obstacle_Kind = 5  // the address has only a tenant
+	Obstacle_KIND_TRANSACTION         Obstacle_Kind = 6  // consumers wait behind an open Kafka transaction
+	Obstacle_KIND_RETRIES             Obstacle_Kind = 7  // consumers keep failing, and accept nothing
+	Obstacle_KIND_DENIED_DEAD_LETTERS Obstacle_Kind = 8  // a denial holds them
+	Obstacle_KIND_KEPT_HISTORY        Obstacle_Kind = 12 // an unsettled message keeps history beyond the retention
 )
 
 // Enum value maps for Obstacle_Kind.
 var (
 	Obstacle_Kind_name = map[int32]string{
-		0: "KIND_UNSPECIFIED",
-		1: "KIND_FULL",
-		2: "KIND_DELIVERY",
-		3: "KIND_DEAD_LETTERS",
-		4: "KIND_HELD_DEAD_LETTERS",
-		5: "KIND_SESSION_LOG",
-		6: "KIND_TRANSACTION",
-		7: "KIND_RETRIES",
-		8: "KIND_DENIED_DEAD_LETTERS",
+		0:  "KIND_UNSPECIFIED",
+		1:  "KIND_FULL",
+		2:  "KIND_DELIVERY",
+		3:  "KIND_DEAD_LETTERS",
+		4:  "KIND_HELD_DEAD_LETTERS",
+		5:  "KIND_SESSION_LOG",
+		6:  "KIND_TRANSACTION",
+		7:  "KIND_RETRIES",
+		8:  "KIND_DENIED_DEAD_LETTERS",
+		12: "KIND_KEPT_HISTORY",
 	}
 	Obstacle_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":         0,
@@ -64,6 +66,7 @@ var (
 		"KIND_TRANSACTION":         6,
 		"KIND_RETRIES":             7,
 		"KIND_DENIED_DEAD_LETTERS": 8,
+		"KIND_KEPT_HISTORY":        12,
 	}
 )
 
@@ -143,10 +146,11 @@ type Obstacle struct {
 	state         protoimpl.MessageState      `protogen:"open.v1"`
 	Kind          Obstacle_Kind               `protobuf:"varint,1,opt,name=kind,proto3,enum=trivium.status.Obstacle_Kind" json:"kind,omitempty"`
 	Address       *kernelpb.ShareGroupAddress `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Messages      int64                       `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"` // that wait
-	Since         int64                       `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`       // Unix milliseconds
-	Omitted       int64                       `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`   // further obstacles of this kind and tenant that the list lacks
-	Retries       *Retries                    `protobuf:"bytes,6,opt,name=retries,proto3" json:"retries,omitempty"`    // of KIND_RETRIES
+	Messages      int64                       `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`                          // that wait
+	Since         int64                       `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`                                // Unix milliseconds
+	Omitted       int64                       `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`                            // further obstacles of this kind and tenant that the list lacks
+	Retries       *Retries                    `protobuf:"bytes,6,opt,name=retries,proto3" json:"retries,omitempty"`                             // of KIND_RETRIES
+	KeptHistory   *KeptHistory                `protobuf:"bytes,12,opt,name=kept_history,json=keptHistory,proto3" json:"kept_history,omitempty"` // of KIND_KEPT_HISTORY
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +227,90 @@ func (x *Obstacle) GetRetries() *Retries {
 	return nil
 }
 
+func (x *Obstacle) GetKeptHistory() *KeptHistory {
+	if x != nil {
+		return x.KeptHistory
+	}
+	return nil
+}
+
+// KeptHistory is a store.KeptHistory.
+type KeptHistory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     int32                  `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Compacted     bool                   `protobuf:"varint,4,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	Uploaded      bool                   `protobuf:"varint,5,opt,name=uploaded,proto3" json:"uploaded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptHistory) Reset() {
+	*x = KeptHistory{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptHistory) ProtoMessage() {}
+
+func (x *KeptHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptHistory.ProtoReflect.Descriptor instead.
+func (*KeptHistory) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *KeptHistory) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetCompacted() bool {
+	if x != nil {
+		return x.Compacted
+	}
+	return false
+}
+
+func (x *KeptHistory) GetUploaded() bool {
+	if x != nil {
+		return x.Uploaded
+	}
+	return false
+}
+
 // Retries is the latest record of a store.Retries.
 type Retries struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -235,7 +323,7 @@ type Retries struct {
 
 func (x *Retries) Reset() {
 	*x = Retries{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -247,7 +335,7 @@ func (x *Retries) String() string {
 func (*Retries) ProtoMessage() {}
 
 func (x *Retries) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -260,7 +348,7 @@ func (x *Retries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retries.ProtoReflect.Descriptor instead.
 func (*Retries) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Retries) GetPartition() int32 {
@@ -293,7 +381,7 @@ type LossesRequest struct {
 
 func (x *LossesRequest) Reset() {
 	*x = LossesRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -305,7 +393,7 @@ func (x *LossesRequest) String() string {
 func (*LossesRequest) ProtoMessage() {}
 
 func (x *LossesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -318,7 +406,7 @@ func (x *LossesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossesRequest.ProtoReflect.Descriptor instead.
 func (*LossesRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LossesRequest) GetAccept() bool {
@@ -337,7 +425,7 @@ type LossList struct {
 
 func (x *LossList) Reset() {
 	*x = LossList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +437,7 @@ func (x *LossList) String() string {
 func (*LossList) ProtoMessage() {}
 
 func (x *LossList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +450,7 @@ func (x *LossList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossList.ProtoReflect.Descriptor instead.
 func (*LossList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LossList) GetLosses() []*Loss {
@@ -389,7 +477,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -401,7 +489,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -414,7 +502,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Loss) GetObject() []byte {
@@ -487,7 +575,7 @@ type Measure struct {
 
 func (x *Measure) Reset() {
 	*x = Measure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -499,7 +587,7 @@ func (x *Measure) String() string {
 func (*Measure) ProtoMessage() {}
 
 func (x *Measure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -512,7 +600,7 @@ func (x *Measure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Measure.ProtoReflect.Descriptor instead.
 func (*Measure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Measure) GetCounts() []int64 {
@@ -546,7 +634,7 @@ type ShareGroupsRequest struct {
 
 func (x *ShareGroupsRequest) Reset() {
 	*x = ShareGroupsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -558,7 +646,7 @@ func (x *ShareGroupsRequest) String() string {
 func (*ShareGroupsRequest) ProtoMessage() {}
 
 func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -571,7 +659,7 @@ func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ShareGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShareGroupsRequest) GetGroups() []*datagrouppb.ShareGroup {
@@ -601,7 +689,7 @@ type Detail struct {
 
 func (x *Detail) Reset() {
 	*x = Detail{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +701,7 @@ func (x *Detail) String() string {
 func (*Detail) ProtoMessage() {}
 
 func (x *Detail) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +714,7 @@ func (x *Detail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detail.ProtoReflect.Descriptor instead.
 func (*Detail) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Detail) GetBacklog() bool {
@@ -667,7 +755,7 @@ type ShareGroupList struct {
 
 func (x *ShareGroupList) Reset() {
 	*x = ShareGroupList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +767,7 @@ func (x *ShareGroupList) String() string {
 func (*ShareGroupList) ProtoMessage() {}
 
 func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +780,7 @@ func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupList.ProtoReflect.Descriptor instead.
 func (*ShareGroupList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShareGroupList) GetGroups() []*ShareGroup {
@@ -723,7 +811,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +823,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +836,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ShareGroup) GetMeasure() *Measure {
@@ -857,7 +945,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +957,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +970,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Transaction) GetProducerId() int64 {
@@ -942,7 +1030,7 @@ type QueuePoint struct {
 
 func (x *QueuePoint) Reset() {
 	*x = QueuePoint{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -954,7 +1042,7 @@ func (x *QueuePoint) String() string {
 func (*QueuePoint) ProtoMessage() {}
 
 func (x *QueuePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -967,7 +1055,7 @@ func (x *QueuePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePoint.ProtoReflect.Descriptor instead.
 func (*QueuePoint) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QueuePoint) GetTime() int64 {
@@ -1023,7 +1111,7 @@ type BacklogSize struct {
 
 func (x *BacklogSize) Reset() {
 	*x = BacklogSize{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1123,7 @@ func (x *BacklogSize) String() string {
 func (*BacklogSize) ProtoMessage() {}
 
 func (x *BacklogSize) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1136,7 @@ func (x *BacklogSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogSize.ProtoReflect.Descriptor instead.
 func (*BacklogSize) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BacklogSize) GetBytes() int64 {
@@ -1081,7 +1169,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1181,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1194,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ConsumerState) GetConnection() uint64 {
@@ -1173,7 +1261,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1273,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1286,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Route) GetRouted() uint64 {
@@ -1252,7 +1340,7 @@ type TopicsRequest struct {
 
 func (x *TopicsRequest) Reset() {
 	*x = TopicsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1352,7 @@ func (x *TopicsRequest) String() string {
 func (*TopicsRequest) ProtoMessage() {}
 
 func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1365,7 @@ func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicsRequest.ProtoReflect.Descriptor instead.
 func (*TopicsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TopicsRequest) GetIds() [][]byte {
@@ -1297,7 +1385,7 @@ type TopicList struct {
 
 func (x *TopicList) Reset() {
 	*x = TopicList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1397,7 @@ func (x *TopicList) String() string {
 func (*TopicList) ProtoMessage() {}
 
 func (x *TopicList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1410,7 @@ func (x *TopicList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicList.ProtoReflect.Descriptor instead.
 func (*TopicList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TopicList) GetTopics() []*Topic {
@@ -1344,7 +1432,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1444,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1457,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Topic) GetMeasure() *Measure {
@@ -1412,7 +1500,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1424,7 +1512,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1437,7 +1525,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Space) GetDisk() int64 {
@@ -1466,13 +1554,15 @@ type Bounds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Start         int64                  `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"`
 	End           int64                  `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	CompleteStart int64                  `protobuf:"varint,3,opt,name=complete_start,json=completeStart,proto3" json:"complete_start,omitempty"` // the start that Kafka clients see; retention has removed no record from there on
+	Removed       int64                  `protobuf:"varint,4,opt,name=removed,proto3" json:"removed,omitempty"`                                  // the offsets between start and complete_start whose records retention has removed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bounds) Reset() {
 	*x = Bounds{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1574,7 @@ func (x *Bounds) String() string {
 func (*Bounds) ProtoMessage() {}
 
 func (x *Bounds) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1587,7 @@ func (x *Bounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bounds.ProtoReflect.Descriptor instead.
 func (*Bounds) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Bounds) GetStart() int64 {
@@ -1514,6 +1604,20 @@ func (x *Bounds) GetEnd() int64 {
 	return 0
 }
 
+func (x *Bounds) GetCompleteStart() int64 {
+	if x != nil {
+		return x.CompleteStart
+	}
+	return 0
+}
+
+func (x *Bounds) GetRemoved() int64 {
+	if x != nil {
+		return x.Removed
+	}
+	return 0
+}
+
 type BacklogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -1525,7 +1629,7 @@ type BacklogRequest struct {
 
 func (x *BacklogRequest) Reset() {
 	*x = BacklogRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1641,7 @@ func (x *BacklogRequest) String() string {
 func (*BacklogRequest) ProtoMessage() {}
 
 func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1654,7 @@ func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogRequest.ProtoReflect.Descriptor instead.
 func (*BacklogRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BacklogRequest) GetTopic() []byte {
@@ -1589,7 +1693,7 @@ type ConnectionsRequest struct {
 
 func (x *ConnectionsRequest) Reset() {
 	*x = ConnectionsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1705,7 @@ func (x *ConnectionsRequest) String() string {
 func (*ConnectionsRequest) ProtoMessage() {}
 
 func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1718,7 @@ func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ConnectionsRequest) GetIds() []uint64 {
@@ -1668,7 +1772,7 @@ type ConnectionList struct {
 
 func (x *ConnectionList) Reset() {
 	*x = ConnectionList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1784,7 @@ func (x *ConnectionList) String() string {
 func (*ConnectionList) ProtoMessage() {}
 
 func (x *ConnectionList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1797,7 @@ func (x *ConnectionList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionList.ProtoReflect.Descriptor instead.
 func (*ConnectionList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ConnectionList) GetConnections() []*Connection {
@@ -1733,7 +1837,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1849,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1862,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Connection) GetId() uint64 {
@@ -1918,7 +2022,7 @@ type Address struct {
 
 func (x *Address) Reset() {
 	*x = Address{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2034,7 @@ func (x *Address) String() string {
 func (*Address) ProtoMessage() {}
 
 func (x *Address) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2047,7 @@ func (x *Address) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Address.ProtoReflect.Descriptor instead.
 func (*Address) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Address) GetHost() string {
@@ -1972,7 +2076,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2088,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2101,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TLS) GetVersion() string {
@@ -2045,7 +2149,7 @@ type Channel struct {
 
 func (x *Channel) Reset() {
 	*x = Channel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2161,7 @@ func (x *Channel) String() string {
 func (*Channel) ProtoMessage() {}
 
 func (x *Channel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2174,7 @@ func (x *Channel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Channel.ProtoReflect.Descriptor instead.
 func (*Channel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Channel) GetNumber() int32 {
@@ -2141,7 +2245,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2153,7 +2257,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2166,7 +2270,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Link) GetName() []byte {
@@ -2207,7 +2311,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2323,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2336,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
@@ -2306,7 +2410,7 @@ type ClientEventsRequest struct {
 
 func (x *ClientEventsRequest) Reset() {
 	*x = ClientEventsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2318,7 +2422,7 @@ func (x *ClientEventsRequest) String() string {
 func (*ClientEventsRequest) ProtoMessage() {}
 
 func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2331,7 +2435,7 @@ func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventsRequest.ProtoReflect.Descriptor instead.
 func (*ClientEventsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ClientEventsRequest) GetTenant() []byte {
@@ -2385,7 +2489,7 @@ type ClientEventList struct {
 
 func (x *ClientEventList) Reset() {
 	*x = ClientEventList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2501,7 @@ func (x *ClientEventList) String() string {
 func (*ClientEventList) ProtoMessage() {}
 
 func (x *ClientEventList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2514,7 @@ func (x *ClientEventList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventList.ProtoReflect.Descriptor instead.
 func (*ClientEventList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ClientEventList) GetEvents() []*ClientEvent {
@@ -2439,7 +2543,7 @@ type ClientEvent struct {
 
 func (x *ClientEvent) Reset() {
 	*x = ClientEvent{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2555,7 @@ func (x *ClientEvent) String() string {
 func (*ClientEvent) ProtoMessage() {}
 
 func (x *ClientEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2568,7 @@ func (x *ClientEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEvent.ProtoReflect.Descriptor instead.
 func (*ClientEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ClientEvent) GetTime() int64 {
@@ -2551,7 +2655,7 @@ type StartTraceRequest struct {
 
 func (x *StartTraceRequest) Reset() {
 	*x = StartTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2667,7 @@ func (x *StartTraceRequest) String() string {
 func (*StartTraceRequest) ProtoMessage() {}
 
 func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2680,7 @@ func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTraceRequest.ProtoReflect.Descriptor instead.
 func (*StartTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StartTraceRequest) GetId() string {
@@ -2633,7 +2737,7 @@ type ReadTraceRequest struct {
 
 func (x *ReadTraceRequest) Reset() {
 	*x = ReadTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2749,7 @@ func (x *ReadTraceRequest) String() string {
 func (*ReadTraceRequest) ProtoMessage() {}
 
 func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2762,7 @@ func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTraceRequest.ProtoReflect.Descriptor instead.
 func (*ReadTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReadTraceRequest) GetId() string {
@@ -2704,7 +2808,7 @@ type TracePart struct {
 
 func (x *TracePart) Reset() {
 	*x = TracePart{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2716,7 +2820,7 @@ func (x *TracePart) String() string {
 func (*TracePart) ProtoMessage() {}
 
 func (x *TracePart) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2833,7 @@ func (x *TracePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracePart.ProtoReflect.Descriptor instead.
 func (*TracePart) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TracePart) GetNode() string {
@@ -2794,7 +2898,7 @@ type TracedPacket struct {
 
 func (x *TracedPacket) Reset() {
 	*x = TracedPacket{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2910,7 @@ func (x *TracedPacket) String() string {
 func (*TracedPacket) ProtoMessage() {}
 
 func (x *TracedPacket) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2923,7 @@ func (x *TracedPacket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedPacket.ProtoReflect.Descriptor instead.
 func (*TracedPacket) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TracedPacket) GetTime() int64 {
@@ -2908,7 +3012,7 @@ type DiagnosticsRequest struct {
 
 func (x *DiagnosticsRequest) Reset() {
 	*x = DiagnosticsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2920,7 +3024,7 @@ func (x *DiagnosticsRequest) String() string {
 func (*DiagnosticsRequest) ProtoMessage() {}
 
 func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2933,7 +3037,7 @@ func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*DiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DiagnosticsRequest) GetCpu() int64 {
@@ -2952,7 +3056,7 @@ type DiagnosticFiles struct {
 
 func (x *DiagnosticFiles) Reset() {
 	*x = DiagnosticFiles{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +3068,7 @@ func (x *DiagnosticFiles) String() string {
 func (*DiagnosticFiles) ProtoMessage() {}
 
 func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2977,7 +3081,7 @@ func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFiles.ProtoReflect.Descriptor instead.
 func (*DiagnosticFiles) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DiagnosticFiles) GetFiles() map[string][]byte {
@@ -2997,7 +3101,7 @@ type LogLevelRequest struct {
 
 func (x *LogLevelRequest) Reset() {
 	*x = LogLevelRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3009,7 +3113,7 @@ func (x *LogLevelRequest) String() string {
 func (*LogLevelRequest) ProtoMessage() {}
 
 func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3022,7 +3126,7 @@ func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
 func (*LogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LogLevelRequest) GetLevel() string {
@@ -3049,7 +3153,7 @@ type NodeLogLevel struct {
 
 func (x *NodeLogLevel) Reset() {
 	*x = NodeLogLevel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3165,7 @@ func (x *NodeLogLevel) String() string {
 func (*NodeLogLevel) ProtoMessage() {}
 
 func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3178,7 @@ func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
 func (*NodeLogLevel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeLogLevel) GetNode() string {
@@ -3101,7 +3205,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3217,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3230,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -3154,7 +3258,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3270,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3283,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -3215,7 +3319,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3227,7 +3331,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3344,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -3274,7 +3378,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3390,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3403,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -3320,7 +3424,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3436,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3449,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -3382,7 +3486,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3498,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3511,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -3437,7 +3541,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3553,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3566,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -3507,7 +3611,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3519,7 +3623,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3532,7 +3636,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Traffic) GetNode() string {
@@ -3579,7 +3683,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +3695,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3604,7 +3708,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -3687,7 +3791,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3699,7 +3803,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3712,7 +3816,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -3878,7 +3982,7 @@ type AttemptsList struct {
 
 func (x *AttemptsList) Reset() {
 	*x = AttemptsList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +3994,7 @@ func (x *AttemptsList) String() string {
 func (*AttemptsList) ProtoMessage() {}
 
 func (x *AttemptsList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4007,7 @@ func (x *AttemptsList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptsList.ProtoReflect.Descriptor instead.
 func (*AttemptsList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AttemptsList) GetSeries() []*Attempts {
@@ -3934,7 +4038,7 @@ type Attempts struct {
 
 func (x *Attempts) Reset() {
 	*x = Attempts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +4050,7 @@ func (x *Attempts) String() string {
 func (*Attempts) ProtoMessage() {}
 
 func (x *Attempts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4063,7 @@ func (x *Attempts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempts.ProtoReflect.Descriptor instead.
 func (*Attempts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Attempts) GetKind() string {
@@ -4065,7 +4169,7 @@ type RecentRefusals struct {
 
 func (x *RecentRefusals) Reset() {
 	*x = RecentRefusals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4181,7 @@ func (x *RecentRefusals) String() string {
 func (*RecentRefusals) ProtoMessage() {}
 
 func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4194,7 @@ func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentRefusals.ProtoReflect.Descriptor instead.
 func (*RecentRefusals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RecentRefusals) GetOperation() string {
@@ -4181,7 +4285,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4297,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4310,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Failure) GetTask() string {
@@ -4293,7 +4397,7 @@ type RecentDiscards struct {
 
 func (x *RecentDiscards) Reset() {
 	*x = RecentDiscards{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4305,7 +4409,7 @@ func (x *RecentDiscards) String() string {
 func (*RecentDiscards) ProtoMessage() {}
 
 func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4318,7 +4422,7 @@ func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
 func (*RecentDiscards) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{55}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecentDiscards) GetReason() uint32 {
@@ -4416,7 +4520,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4532,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4545,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{56}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Certificate) GetFile() []byte {
@@ -4469,7 +4573,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4585,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4598,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{57}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -4524,14 +4628,15 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\n" +
 	"*kernel/broker/status/statuspb/status.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\x1a\x1ckernel/kernelpb/kernel.proto\x1a9kernel/protocolstate/mqtt/session/sessionpb/listing.proto\x1a\x1fmetasvc/catalogpb/catalog.proto\"F\n" +
 	"\fObstacleList\x126\n" +
-	"\tobstacles\x18\x01 \x03(\v2\x18.trivium.status.ObstacleR\tobstacles\"\xc9\x03\n" +
+	"\tobstacles\x18\x01 \x03(\v2\x18.trivium.status.ObstacleR\tobstacles\"\xa0\x04\n" +
 	"\bObstacle\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.trivium.status.Obstacle.KindR\x04kind\x12;\n" +
 	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x1a\n" +
 	"\bmessages\x18\x03 \x01(\x03R\bmessages\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x03R\x05since\x12\x18\n" +
 	"\aomitted\x18\x05 \x01(\x03R\aomitted\x121\n" +
-	"\aretries\x18\x06 \x01(\v2\x17.trivium.status.RetriesR\aretries\"\xcd\x01\n" +
+	"\aretries\x18\x06 \x01(\v2\x17.trivium.status.RetriesR\aretries\x12>\n" +
+	"\fkept_history\x18\f \x01(\v2\x1b.trivium.status.KeptHistoryR\vkeptHistory\"\xe4\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_FULL\x10\x01\x12\x11\n" +
@@ -4541,7 +4646,14 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x10KIND_SESSION_LOG\x10\x05\x12\x14\n" +
 	"\x10KIND_TRANSACTION\x10\x06\x12\x10\n" +
 	"\fKIND_RETRIES\x10\a\x12\x1c\n" +
-	"\x18KIND_DENIED_DEAD_LETTERS\x10\b\"_\n" +
+	"\x18KIND_DENIED_DEAD_LETTERS\x10\b\x12\x15\n" +
+	"\x11KIND_KEPT_HISTORY\x10\f\"\x93\x01\n" +
+	"\vKeptHistory\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1c\n" +
+	"\tcompacted\x18\x04 \x01(\bR\tcompacted\x12\x1a\n" +
+	"\buploaded\x18\x05 \x01(\bR\buploaded\"_\n" +
 	"\aRetries\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1e\n" +
@@ -4643,10 +4755,12 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x05Space\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\x03R\x04disk\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\x03R\x06bucket\x12\x16\n" +
-	"\x06oldest\x18\x03 \x01(\x03R\x06oldest\"0\n" +
+	"\x06oldest\x18\x03 \x01(\x03R\x06oldest\"q\n" +
 	"\x06Bounds\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
-	"\x03end\x18\x02 \x01(\x03R\x03end\"\\\n" +
+	"\x03end\x18\x02 \x01(\x03R\x03end\x12%\n" +
+	"\x0ecomplete_start\x18\x03 \x01(\x03R\rcompleteStart\x12\x18\n" +
+	"\aremoved\x18\x04 \x01(\x03R\aremoved\"\\\n" +
 	"\x0eBacklogRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
@@ -4966,179 +5080,181 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kernel_broker_status_statuspb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(Obstacle_Kind)(0),                   // 0: trivium.status.Obstacle.Kind
 	(*ObstacleList)(nil),                 // 1: trivium.status.ObstacleList
 	(*Obstacle)(nil),                     // 2: trivium.status.Obstacle
-	(*Retries)(nil),                      // 3: trivium.status.Retries
-	(*LossesRequest)(nil),                // 4: trivium.status.LossesRequest
-	(*LossList)(nil),                     // 5: trivium.status.LossList
-	(*Loss)(nil),                         // 6: trivium.status.Loss
-	(*Measure)(nil),                      // 7: trivium.status.Measure
-	(*ShareGroupsRequest)(nil),           // 8: trivium.status.ShareGroupsRequest
-	(*Detail)(nil),                       // 9: trivium.status.Detail
-	(*ShareGroupList)(nil),               // 10: trivium.status.ShareGroupList
-	(*ShareGroup)(nil),                   // 11: trivium.status.ShareGroup
-	(*Transaction)(nil),                  // 12: trivium.status.Transaction
-	(*QueuePoint)(nil),                   // 13: trivium.status.QueuePoint
-	(*BacklogSize)(nil),                  // 14: trivium.status.BacklogSize
-	(*ConsumerState)(nil),                // 15: trivium.status.ConsumerState
-	(*Route)(nil),                        // 16: trivium.status.Route
-	(*TopicsRequest)(nil),                // 17: trivium.status.TopicsRequest
-	(*TopicList)(nil),                    // 18: trivium.status.TopicList
-	(*Topic)(nil),                        // 19: trivium.status.Topic
-	(*Space)(nil),                        // 20: trivium.status.Space
-	(*Bounds)(nil),                       // 21: trivium.status.Bounds
-	(*BacklogRequest)(nil),               // 22: trivium.status.BacklogRequest
-	(*ConnectionsRequest)(nil),           // 23: trivium.status.ConnectionsRequest
-	(*ConnectionList)(nil),               // 24: trivium.status.ConnectionList
-	(*Connection)(nil),                   // 25: trivium.status.Connection
-	(*Address)(nil),                      // 26: trivium.status.Address
-	(*TLS)(nil),                          // 27: trivium.status.TLS
-	(*Channel)(nil),                      // 28: trivium.status.Channel
-	(*Link)(nil),                         // 29: trivium.status.Link
-	(*Consumer)(nil),                     // 30: trivium.status.Consumer
-	(*ClientEventsRequest)(nil),          // 31: trivium.status.ClientEventsRequest
-	(*ClientEventList)(nil),              // 32: trivium.status.ClientEventList
-	(*ClientEvent)(nil),                  // 33: trivium.status.ClientEvent
-	(*StartTraceRequest)(nil),            // 34: trivium.status.StartTraceRequest
-	(*ReadTraceRequest)(nil),             // 35: trivium.status.ReadTraceRequest
-	(*TracePart)(nil),                    // 36: trivium.status.TracePart
-	(*TracedPacket)(nil),                 // 37: trivium.status.TracedPacket
-	(*DiagnosticsRequest)(nil),           // 38: trivium.status.DiagnosticsRequest
-	(*DiagnosticFiles)(nil),              // 39: trivium.status.DiagnosticFiles
-	(*LogLevelRequest)(nil),              // 40: trivium.status.LogLevelRequest
-	(*NodeLogLevel)(nil),                 // 41: trivium.status.NodeLogLevel
-	(*CloseRequest)(nil),                 // 42: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 43: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 44: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 45: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 46: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 47: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 48: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 49: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 50: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 51: trivium.status.NodeFigures
-	(*AttemptsList)(nil),                 // 52: trivium.status.AttemptsList
-	(*Attempts)(nil),                     // 53: trivium.status.Attempts
-	(*RecentRefusals)(nil),               // 54: trivium.status.RecentRefusals
-	(*Failure)(nil),                      // 55: trivium.status.Failure
-	(*RecentDiscards)(nil),               // 56: trivium.status.RecentDiscards
-	(*Certificate)(nil),                  // 57: trivium.status.Certificate
-	(*Listener)(nil),                     // 58: trivium.status.Listener
-	nil,                                  // 59: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 60: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 61: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 62: trivium.status.NodeFigures.AlarmsEntry
-	nil,                                  // 63: trivium.status.NodeFigures.AlarmsSinceEntry
-	(*kernelpb.ShareGroupAddress)(nil),   // 64: trivium.kernel.ShareGroupAddress
-	(*datagrouppb.ShareGroup)(nil),       // 65: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 66: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 67: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 68: trivium.catalog.Argument
-	(*kernelpb.Empty)(nil),               // 69: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 70: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 71: trivium.session.SubscriberList
+	(*KeptHistory)(nil),                  // 3: trivium.status.KeptHistory
+	(*Retries)(nil),                      // 4: trivium.status.Retries
+	(*LossesRequest)(nil),                // 5: trivium.status.LossesRequest
+	(*LossList)(nil),                     // 6: trivium.status.LossList
+	(*Loss)(nil),                         // 7: trivium.status.Loss
+	(*Measure)(nil),                      // 8: trivium.status.Measure
+	(*ShareGroupsRequest)(nil),           // 9: trivium.status.ShareGroupsRequest
+	(*Detail)(nil),                       // 10: trivium.status.Detail
+	(*ShareGroupList)(nil),               // 11: trivium.status.ShareGroupList
+	(*ShareGroup)(nil),                   // 12: trivium.status.ShareGroup
+	(*Transaction)(nil),                  // 13: trivium.status.Transaction
+	(*QueuePoint)(nil),                   // 14: trivium.status.QueuePoint
+	(*BacklogSize)(nil),                  // 15: trivium.status.BacklogSize
+	(*ConsumerState)(nil),                // 16: trivium.status.ConsumerState
+	(*Route)(nil),                        // 17: trivium.status.Route
+	(*TopicsRequest)(nil),                // 18: trivium.status.TopicsRequest
+	(*TopicList)(nil),                    // 19: trivium.status.TopicList
+	(*Topic)(nil),                        // 20: trivium.status.Topic
+	(*Space)(nil),                        // 21: trivium.status.Space
+	(*Bounds)(nil),                       // 22: trivium.status.Bounds
+	(*BacklogRequest)(nil),               // 23: trivium.status.BacklogRequest
+	(*ConnectionsRequest)(nil),           // 24: trivium.status.ConnectionsRequest
+	(*ConnectionList)(nil),               // 25: trivium.status.ConnectionList
+	(*Connection)(nil),                   // 26: trivium.status.Connection
+	(*Address)(nil),                      // 27: trivium.status.Address
+	(*TLS)(nil),                          // 28: trivium.status.TLS
+	(*Channel)(nil),                      // 29: trivium.status.Channel
+	(*Link)(nil),                         // 30: trivium.status.Link
+	(*Consumer)(nil),                     // 31: trivium.status.Consumer
+	(*ClientEventsRequest)(nil),          // 32: trivium.status.ClientEventsRequest
+	(*ClientEventList)(nil),              // 33: trivium.status.ClientEventList
+	(*ClientEvent)(nil),                  // 34: trivium.status.ClientEvent
+	(*StartTraceRequest)(nil),            // 35: trivium.status.StartTraceRequest
+	(*ReadTraceRequest)(nil),             // 36: trivium.status.ReadTraceRequest
+	(*TracePart)(nil),                    // 37: trivium.status.TracePart
+	(*TracedPacket)(nil),                 // 38: trivium.status.TracedPacket
+	(*DiagnosticsRequest)(nil),           // 39: trivium.status.DiagnosticsRequest
+	(*DiagnosticFiles)(nil),              // 40: trivium.status.DiagnosticFiles
+	(*LogLevelRequest)(nil),              // 41: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 42: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 43: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 44: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 45: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 46: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 47: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 48: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 49: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 50: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 51: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 52: trivium.status.NodeFigures
+	(*AttemptsList)(nil),                 // 53: trivium.status.AttemptsList
+	(*Attempts)(nil),                     // 54: trivium.status.Attempts
+	(*RecentRefusals)(nil),               // 55: trivium.status.RecentRefusals
+	(*Failure)(nil),                      // 56: trivium.status.Failure
+	(*RecentDiscards)(nil),               // 57: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 58: trivium.status.Certificate
+	(*Listener)(nil),                     // 59: trivium.status.Listener
+	nil,                                  // 60: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 61: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 62: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 63: trivium.status.NodeFigures.AlarmsEntry
+	nil,                                  // 64: trivium.status.NodeFigures.AlarmsSinceEntry
+	(*kernelpb.ShareGroupAddress)(nil),   // 65: trivium.kernel.ShareGroupAddress
+	(*datagrouppb.ShareGroup)(nil),       // 66: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 67: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 68: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 69: trivium.catalog.Argument
+	(*kernelpb.Empty)(nil),               // 70: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 71: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 72: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.ObstacleList.obstacles:type_name -> trivium.status.Obstacle
 	0,  // 1: trivium.status.Obstacle.kind:type_name -> trivium.status.Obstacle.Kind
-	64, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
-	3,  // 3: trivium.status.Obstacle.retries:type_name -> trivium.status.Retries
-	6,  // 4: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	65, // 5: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
-	9,  // 6: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
-	11, // 7: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
-	7,  // 8: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
-	14, // 9: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
-	13, // 10: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	66, // 11: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
-	15, // 12: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
-	16, // 13: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
-	20, // 14: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
-	12, // 15: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	66, // 16: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	67, // 17: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	67, // 18: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
-	19, // 19: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
-	7,  // 20: trivium.status.Topic.measure:type_name -> trivium.status.Measure
-	21, // 21: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
-	20, // 22: trivium.status.Topic.space:type_name -> trivium.status.Space
-	12, // 23: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
-	25, // 24: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
-	26, // 25: trivium.status.Connection.remote:type_name -> trivium.status.Address
-	26, // 26: trivium.status.Connection.local:type_name -> trivium.status.Address
-	27, // 27: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	68, // 28: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
-	7,  // 29: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
-	28, // 30: trivium.status.Connection.channels:type_name -> trivium.status.Channel
-	30, // 31: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
-	7,  // 32: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	29, // 33: trivium.status.Channel.links:type_name -> trivium.status.Link
-	64, // 34: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	68, // 35: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
-	33, // 36: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
-	26, // 37: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	59, // 38: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
-	37, // 39: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	60, // 40: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
-	46, // 41: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	7,  // 42: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	49, // 43: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	50, // 44: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	61, // 45: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	62, // 46: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	58, // 47: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	56, // 48: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
-	57, // 49: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
-	54, // 50: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
-	55, // 51: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
-	63, // 52: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
-	53, // 53: trivium.status.AttemptsList.series:type_name -> trivium.status.Attempts
-	26, // 54: trivium.status.Listener.address:type_name -> trivium.status.Address
-	7,  // 55: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	8,  // 56: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	17, // 57: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	22, // 58: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	4,  // 59: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	69, // 60: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
-	23, // 61: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	42, // 62: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	43, // 63: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	69, // 64: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	47, // 65: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	69, // 66: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	31, // 67: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	69, // 68: trivium.status.Process.FutileAttempts:input_type -> trivium.kernel.Empty
-	40, // 69: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	34, // 70: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	35, // 71: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	38, // 72: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	70, // 73: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	10, // 74: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	18, // 75: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	14, // 76: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	5,  // 77: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	1,  // 78: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
-	24, // 79: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	69, // 80: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	44, // 81: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	45, // 82: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	48, // 83: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	51, // 84: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	32, // 85: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	52, // 86: trivium.status.Process.FutileAttempts:output_type -> trivium.status.AttemptsList
-	41, // 87: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	69, // 88: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	36, // 89: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	39, // 90: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	71, // 91: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	74, // [74:92] is the sub-list for method output_type
-	56, // [56:74] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	65, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
+	4,  // 3: trivium.status.Obstacle.retries:type_name -> trivium.status.Retries
+	3,  // 4: trivium.status.Obstacle.kept_history:type_name -> trivium.status.KeptHistory
+	7,  // 5: trivium.status.LossList.losses:type_name -> trivium.status.Loss
+	66, // 6: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	10, // 7: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
+	12, // 8: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
+	8,  // 9: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
+	15, // 10: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
+	14, // 11: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
+	67, // 12: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	16, // 13: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
+	17, // 14: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
+	21, // 15: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
+	13, // 16: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
+	67, // 17: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	68, // 18: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	68, // 19: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	20, // 20: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
+	8,  // 21: trivium.status.Topic.measure:type_name -> trivium.status.Measure
+	22, // 22: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
+	21, // 23: trivium.status.Topic.space:type_name -> trivium.status.Space
+	13, // 24: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
+	26, // 25: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
+	27, // 26: trivium.status.Connection.remote:type_name -> trivium.status.Address
+	27, // 27: trivium.status.Connection.local:type_name -> trivium.status.Address
+	28, // 28: trivium.status.Connection.tls:type_name -> trivium.status.TLS
+	69, // 29: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	8,  // 30: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
+	29, // 31: trivium.status.Connection.channels:type_name -> trivium.status.Channel
+	31, // 32: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
+	8,  // 33: trivium.status.Channel.measure:type_name -> trivium.status.Measure
+	30, // 34: trivium.status.Channel.links:type_name -> trivium.status.Link
+	65, // 35: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	69, // 36: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	34, // 37: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
+	27, // 38: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
+	60, // 39: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	38, // 40: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
+	61, // 41: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	47, // 42: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	8,  // 43: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	50, // 44: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	51, // 45: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	62, // 46: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	63, // 47: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	59, // 48: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	57, // 49: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	58, // 50: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	55, // 51: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
+	56, // 52: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
+	64, // 53: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
+	54, // 54: trivium.status.AttemptsList.series:type_name -> trivium.status.Attempts
+	27, // 55: trivium.status.Listener.address:type_name -> trivium.status.Address
+	8,  // 56: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	9,  // 57: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	18, // 58: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	23, // 59: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	5,  // 60: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	70, // 61: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
+	24, // 62: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	43, // 63: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	44, // 64: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	70, // 65: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	48, // 66: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	70, // 67: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	32, // 68: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	70, // 69: trivium.status.Process.FutileAttempts:input_type -> trivium.kernel.Empty
+	41, // 70: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	35, // 71: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	36, // 72: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	39, // 73: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	71, // 74: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	11, // 75: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	19, // 76: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	15, // 77: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	6,  // 78: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	1,  // 79: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
+	25, // 80: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	70, // 81: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	45, // 82: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	46, // 83: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	49, // 84: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	52, // 85: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	33, // 86: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	53, // 87: trivium.status.Process.FutileAttempts:output_type -> trivium.status.AttemptsList
+	42, // 88: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	70, // 89: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	37, // 90: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	40, // 91: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	72, // 92: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	75, // [75:93] is the sub-list for method output_type
+	57, // [57:75] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -5146,14 +5262,14 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 	if File_kernel_broker_status_statuspb_status_proto != nil {
 		return
 	}
-	file_kernel_broker_status_statuspb_status_proto_msgTypes[10].OneofWrappers = []any{}
+	file_kernel_broker_status_statuspb_status_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   63,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

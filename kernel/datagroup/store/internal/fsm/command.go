@@ -194,6 +194,7 @@ func CompactCommand(step log.CompactionStep) []byte {
 		Horizon:   step.Horizon,
 		ByOffset:  step.ByOffset,
 		Live:      fromRanges(step.Live),
+		Retention: step.Retention,
 	})
 }
 

@@ -30,7 +30,7 @@ type EventKind uint8
 const (
 	EventExtended      EventKind = iota + 1 // Partition has grown; records with their own expiry lie below Offset
 	EventSettled                            // Data settles records of Group on Partition
-	EventTrimmed                            // Partition starts at Offset
+	EventTrimmed                            // Partition starts at Offset, and has Gaps
 	EventPartition                          // Partition was created
 	EventGroup                              // Group was created
 	EventWindow                             // Group has a new Window on Partition
@@ -44,6 +44,7 @@ const (
 	EventUnbound                            // Offset of Partition in Group is no longer bound
 	EventForgotten                          // Session ended and has no bound records in Group
 	EventOutcomes                           // Partition has new Outcomes; Offset must be subtracted from Topic.Unstable
+	EventGaps                               // Partition has new Gaps, which are unchanged below Offset
 
 	// These have no Topic.
 	EventFlush // the shard must call Job.AddWindows
@@ -65,6 +66,7 @@ type Event struct {
 	Retention kernel.Retention
 	Limits    *LimitsChange
 	Outcomes  *Outcomes
+	Gaps      *Gaps
 	Job       *snapshot.Job
 	Session   string
 	QoS2ID    kernel.QoS2ID

@@ -265,7 +265,8 @@ func (m *Machine) trim(p *Partition, start int64) {
 	p.Log.Trim(start)
 	p.Arrivals.trim(start)
 	p.trimClockSteps()
-	m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start()})
+	p.gaps.Store(p.Gaps().trimmed(p.Log.Start()))
+	m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start(), Gaps: p.Gaps()})
 	m.trimOutcomes(p)
 }
 

@@ -57,6 +57,7 @@ type partitionSnapshot struct {
 	retention kernel.Retention
 	tracking  *storepb.PartitionTracking // nil for most partitions
 	copied    *storepb.Copied            // likewise
+	gaps      *Gaps                      // likewise
 }
 
 type groupSnapshot struct {
@@ -95,7 +96,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	for _, t := range m.topics { // a single pass, because publishers wait for it
 		s.topics = append(s.topics, topicSnapshot{t.ID, t.revision, len(s.parts), len(s.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
-			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking(), p.copied.Load()})
+			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking(), p.copied.Load(), p.Gaps()})
 		}
 		for _, g := range t.groups {
 			s.groups = append(s.groups, groupSnapshot{
@@ -216,6 +217,7 @@ func (w *rowWriter) writePartition(p *partitionSnapshot) {
 		Spec:     setPartitionSpec(&w.partitionSpec, spec),
 		Tracking: p.tracking,
 		Copied:   p.copied,
+		Gaps:     p.gaps.encode(),
 	}
 	w.write(&w.partition)
 }
@@ -363,6 +365,9 @@ func (m *Machine) decodeTopic(d *entry.Decoder) {
 		p := m.addPartition(t, PartitionID(part.Id), spec)
 		t.Ends.Add(p.Log.End())
 		p.copied.Store(part.Copied)
+		if part.Gaps != nil {
+			m.loadGaps(d, p, part.Gaps)
+		}
 		if part.Tracking != nil {
 			m.loadTracking(d, p, part.Tracking)
 		}

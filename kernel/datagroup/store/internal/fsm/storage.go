@@ -83,6 +83,10 @@ func (m *Machine) compact(d *entry.Decoder) {
 			Horizon:   c.Horizon,
 			ByOffset:  c.ByOffset,
 			Live:      live,
+			Retention: c.Retention,
+		}
+		if p := m.parts[PartitionID(c.Partition)]; p != nil && c.Retention {
+			m.addGaps(p, m.compactDue)
 		}
 		if p := m.transactional[PartitionID(c.Partition)]; p != nil {
 			m.compactDue.Aborted = p.outcomes.Load().IsAborted

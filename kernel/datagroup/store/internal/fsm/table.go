@@ -49,6 +49,7 @@ type Partition struct {
 
 	transactions *transactions // nil until the first transaction, ForwardRange or gap of a Copy
 	outcomes     atomic.Pointer[Outcomes]
+	gaps         atomic.Pointer[Gaps]
 	clockSteps   atomic.Pointer[[]ClockStep]
 	needed       atomic.Int64                   // see Needed
 	copied       atomic.Pointer[storepb.Copied] // nil until a migration writes; replaced, never modified
@@ -230,14 +231,14 @@ func (tb *table) ShareGroupsOf(topic kernel.TopicID) []ShareGroupInfo {
 	return infos
 }
 
-// PartitionUsage returns a partition's start offset and its size in bytes on this
+// PartitionUsage returns a partition's CompleteStart and its size in bytes on this
 // replica, without allocating. ok is false if the partition does not exist.
 func (tb *table) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	if t := tb.topics[id]; t != nil {
 		if p := t.part(index); p != nil {
-			return p.Log.Start(), p.Log.Bytes(), true
+			return p.CompleteStart(), p.Log.Bytes(), true
 		}
 	}
 	return 0, 0, false

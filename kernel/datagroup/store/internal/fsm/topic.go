@@ -198,7 +198,10 @@ func (m *Machine) createGroup(d *entry.Decoder) (res CommandResult) {
 		if at, ok := offsets[p.Index]; ok { // the log may have been cut since
 			start = min(max(at, p.Log.Start()), stable)
 		}
-		m.addWindow(g, p, sharegroup.New(start))
+
+		w := sharegroup.New(start)
+		p.Gaps().Settle(w, start)
+		m.addWindow(g, p, w)
 	}
 
 	if spec.Limits != nil { // measure visits all groups of the topic

@@ -1317,6 +1317,7 @@ type Compact struct {
 	// live has two numbers for each range: its distance from the last offset of the previous range
 	// (from 0 for the first range), and the distance from its first offset to its last.
 	Live          []uint64 `protobuf:"varint,8,rep,packed,name=live,proto3" json:"live,omitempty"`
+	Retention     bool     `protobuf:"varint,9,opt,name=retention,proto3" json:"retention,omitempty"` // the offsets that the step removes become gaps of the partition
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1405,6 +1406,13 @@ func (x *Compact) GetLive() []uint64 {
 		return x.Live
 	}
 	return nil
+}
+
+func (x *Compact) GetRetention() bool {
+	if x != nil {
+		return x.Retention
+	}
+	return false
 }
 
 // FenceSession raises a session's epoch.
@@ -1845,6 +1853,7 @@ type Partition struct {
 	Spec          *PartitionSpec         `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	Tracking      *PartitionTracking     `protobuf:"bytes,3,opt,name=tracking,proto3" json:"tracking,omitempty"` // absent if no record expires or has a priority
 	Copied        *Copied                `protobuf:"bytes,4,opt,name=copied,proto3" json:"copied,omitempty"`     // absent unless a migration has written to it
+	Gaps          *Gaps                  `protobuf:"bytes,5,opt,name=gaps,proto3" json:"gaps,omitempty"`         // absent unless retention has removed records behind an unsettled one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1907,6 +1916,66 @@ func (x *Partition) GetCopied() *Copied {
 	return nil
 }
 
+func (x *Partition) GetGaps() *Gaps {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+// Gaps lists the offsets that retention has removed above the start of a partition.
+type Gaps struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	End           uint64                 `protobuf:"varint,1,opt,name=end,proto3" json:"end,omitempty"`              // the start of the complete history
+	Ranges        []uint64               `protobuf:"varint,2,rep,packed,name=ranges,proto3" json:"ranges,omitempty"` // as Compact.live
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gaps) Reset() {
+	*x = Gaps{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gaps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gaps) ProtoMessage() {}
+
+func (x *Gaps) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gaps.ProtoReflect.Descriptor instead.
+func (*Gaps) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Gaps) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *Gaps) GetRanges() []uint64 {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
 // Copied is how far a migration has copied a partition.
 type Copied struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1918,7 +1987,7 @@ type Copied struct {
 
 func (x *Copied) Reset() {
 	*x = Copied{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +1999,7 @@ func (x *Copied) String() string {
 func (*Copied) ProtoMessage() {}
 
 func (x *Copied) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2012,7 @@ func (x *Copied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copied.ProtoReflect.Descriptor instead.
 func (*Copied) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Copied) GetEnd() uint64 {
@@ -1972,7 +2041,7 @@ type PartitionTracking struct {
 
 func (x *PartitionTracking) Reset() {
 	*x = PartitionTracking{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2053,7 @@ func (x *PartitionTracking) String() string {
 func (*PartitionTracking) ProtoMessage() {}
 
 func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2066,7 @@ func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionTracking.ProtoReflect.Descriptor instead.
 func (*PartitionTracking) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PartitionTracking) GetPrioritized() uint64 {
@@ -2038,7 +2107,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2119,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2132,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ShareGroup) GetId() uint64 {
@@ -2134,7 +2203,7 @@ type TTLSpan struct {
 
 func (x *TTLSpan) Reset() {
 	*x = TTLSpan{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2215,7 @@ func (x *TTLSpan) String() string {
 func (*TTLSpan) ProtoMessage() {}
 
 func (x *TTLSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2228,7 @@ func (x *TTLSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TTLSpan.ProtoReflect.Descriptor instead.
 func (*TTLSpan) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TTLSpan) GetPartition() uint64 {
@@ -2195,7 +2264,7 @@ type WriteMarkers struct {
 
 func (x *WriteMarkers) Reset() {
 	*x = WriteMarkers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2276,7 @@ func (x *WriteMarkers) String() string {
 func (*WriteMarkers) ProtoMessage() {}
 
 func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2289,7 @@ func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers.ProtoReflect.Descriptor instead.
 func (*WriteMarkers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WriteMarkers) GetTargets() []*WriteMarkers_Target {
@@ -2248,7 +2317,7 @@ type Forwarded struct {
 
 func (x *Forwarded) Reset() {
 	*x = Forwarded{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2329,7 @@ func (x *Forwarded) String() string {
 func (*Forwarded) ProtoMessage() {}
 
 func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2342,7 @@ func (x *Forwarded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
 func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Forwarded) GetPartition() uint64 {
@@ -2303,7 +2372,7 @@ type ForgetProducers struct {
 
 func (x *ForgetProducers) Reset() {
 	*x = ForgetProducers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2384,7 @@ func (x *ForgetProducers) String() string {
 func (*ForgetProducers) ProtoMessage() {}
 
 func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2397,7 @@ func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
 func (*ForgetProducers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ForgetProducers) GetPartitions() []uint64 {
@@ -2367,7 +2436,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2379,7 +2448,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2392,7 +2461,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Copy) GetPartition() uint64 {
@@ -2441,7 +2510,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2453,7 +2522,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2562,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2505,7 +2574,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2613,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2625,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2591,7 +2660,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2603,7 +2672,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2651,7 +2720,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2663,7 +2732,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2714,7 +2783,7 @@ type Split_Keys struct {
 
 func (x *Split_Keys) Reset() {
 	*x = Split_Keys{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +2795,7 @@ func (x *Split_Keys) String() string {
 func (*Split_Keys) ProtoMessage() {}
 
 func (x *Split_Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +2856,7 @@ type Split_Member struct {
 
 func (x *Split_Member) Reset() {
 	*x = Split_Member{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2868,7 @@ func (x *Split_Member) String() string {
 func (*Split_Member) ProtoMessage() {}
 
 func (x *Split_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2840,7 +2909,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +2921,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +2934,7 @@ func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers_Target.ProtoReflect.Descriptor instead.
 func (*WriteMarkers_Target) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30, 0}
 }
 
 func (x *WriteMarkers_Target) GetPartition() uint64 {
@@ -3021,7 +3090,7 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\bchecksum\x18\x03 \x01(\x06R\bchecksum\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\"*\n" +
 	"\fForgetRemote\x12\x1a\n" +
-	"\bsegments\x18\x01 \x03(\x04R\bsegments\"\xc2\x01\n" +
+	"\bsegments\x18\x01 \x03(\x04R\bsegments\"\xe0\x01\n" +
 	"\aCompact\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x03R\x05first\x12\x10\n" +
@@ -3030,7 +3099,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x03now\x18\x05 \x01(\x03R\x03now\x12\x18\n" +
 	"\ahorizon\x18\x06 \x01(\x03R\ahorizon\x12\x1b\n" +
 	"\tby_offset\x18\a \x01(\bR\bbyOffset\x12\x12\n" +
-	"\x04live\x18\b \x03(\x04R\x04live\"_\n" +
+	"\x04live\x18\b \x03(\x04R\x04live\x12\x1c\n" +
+	"\tretention\x18\t \x01(\bR\tretention\"_\n" +
 	"\fFenceSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1f\n" +
@@ -3083,12 +3153,16 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12'\n" +
 	"\x0fpartition_count\x18\x03 \x01(\x04R\x0epartitionCount\x12*\n" +
-	"\x11share_group_count\x18\x04 \x01(\x04R\x0fshareGroupCount\"\xba\x01\n" +
+	"\x11share_group_count\x18\x04 \x01(\x04R\x0fshareGroupCount\"\xe3\x01\n" +
 	"\tPartition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.trivium.store.PartitionSpecR\x04spec\x12<\n" +
 	"\btracking\x18\x03 \x01(\v2 .trivium.store.PartitionTrackingR\btracking\x12-\n" +
-	"\x06copied\x18\x04 \x01(\v2\x15.trivium.store.CopiedR\x06copied\"0\n" +
+	"\x06copied\x18\x04 \x01(\v2\x15.trivium.store.CopiedR\x06copied\x12'\n" +
+	"\x04gaps\x18\x05 \x01(\v2\x13.trivium.store.GapsR\x04gaps\"0\n" +
+	"\x04Gaps\x12\x10\n" +
+	"\x03end\x18\x01 \x01(\x04R\x03end\x12\x16\n" +
+	"\x06ranges\x18\x02 \x03(\x04R\x06ranges\"0\n" +
 	"\x06Copied\x12\x10\n" +
 	"\x03end\x18\x01 \x01(\x04R\x03end\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x11R\x05epoch\"m\n" +
@@ -3146,7 +3220,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -3173,22 +3247,23 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Tables)(nil),                 // 22: trivium.store.Tables
 	(*Topic)(nil),                  // 23: trivium.store.Topic
 	(*Partition)(nil),              // 24: trivium.store.Partition
-	(*Copied)(nil),                 // 25: trivium.store.Copied
-	(*PartitionTracking)(nil),      // 26: trivium.store.PartitionTracking
-	(*ShareGroup)(nil),             // 27: trivium.store.ShareGroup
-	(*TTLSpan)(nil),                // 28: trivium.store.TTLSpan
-	(*WriteMarkers)(nil),           // 29: trivium.store.WriteMarkers
-	(*Forwarded)(nil),              // 30: trivium.store.Forwarded
-	(*ForgetProducers)(nil),        // 31: trivium.store.ForgetProducers
-	(*Copy)(nil),                   // 32: trivium.store.Copy
-	(*CreateShareGroup_Start)(nil), // 33: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 34: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 35: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 36: trivium.store.Merge.Loss
-	(*Split_Topic)(nil),            // 37: trivium.store.Split.Topic
-	(*Split_Keys)(nil),             // 38: trivium.store.Split.Keys
-	(*Split_Member)(nil),           // 39: trivium.store.Split.Member
-	(*WriteMarkers_Target)(nil),    // 40: trivium.store.WriteMarkers.Target
+	(*Gaps)(nil),                   // 25: trivium.store.Gaps
+	(*Copied)(nil),                 // 26: trivium.store.Copied
+	(*PartitionTracking)(nil),      // 27: trivium.store.PartitionTracking
+	(*ShareGroup)(nil),             // 28: trivium.store.ShareGroup
+	(*TTLSpan)(nil),                // 29: trivium.store.TTLSpan
+	(*WriteMarkers)(nil),           // 30: trivium.store.WriteMarkers
+	(*Forwarded)(nil),              // 31: trivium.store.Forwarded
+	(*ForgetProducers)(nil),        // 32: trivium.store.ForgetProducers
+	(*Copy)(nil),                   // 33: trivium.store.Copy
+	(*CreateShareGroup_Start)(nil), // 34: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 35: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 36: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 37: trivium.store.Merge.Loss
+	(*Split_Topic)(nil),            // 38: trivium.store.Split.Topic
+	(*Split_Keys)(nil),             // 39: trivium.store.Split.Keys
+	(*Split_Member)(nil),           // 40: trivium.store.Split.Member
+	(*WriteMarkers_Target)(nil),    // 41: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -3197,25 +3272,26 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	33, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	34, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	34, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	35, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	36, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	39, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
-	37, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
-	38, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
+	35, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	36, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	37, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	40, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
+	38, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
+	39, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
 	3,  // 14: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	26, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
-	25, // 16: trivium.store.Partition.copied:type_name -> trivium.store.Copied
-	4,  // 17: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	28, // 18: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	40, // 19: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	27, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	26, // 16: trivium.store.Partition.copied:type_name -> trivium.store.Copied
+	25, // 17: trivium.store.Partition.gaps:type_name -> trivium.store.Gaps
+	4,  // 18: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
+	29, // 19: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	41, // 20: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_store_internal_storepb_store_proto_init() }
@@ -3230,7 +3306,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
