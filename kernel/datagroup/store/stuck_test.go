@@ -278,7 +278,7 @@ func TestTTLAppliesAcrossGaps(t *testing.T) {
 	q := newStuckQueue(t, kernel.RetainUsed, func(n *node) { n.now = clock.now })
 	must(t, q.g.SetLimits(soon(t), q.owner, *limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }), 2))
 	q.fill(100, 1000)
-	q.consume(q.owner, oneOf(3, 40)).Leave()
+	q.consume(q.owner, oneOf(3, 40)) // held records do not expire
 	q.awaitStored(3, 40, 99)
 
 	clock.offset.Store(int64(2 * time.Hour))

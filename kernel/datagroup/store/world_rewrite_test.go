@@ -44,19 +44,45 @@ func (d *worldDisks) actOnStuck(group *worldDataGroup) {
 		}
 
 		l := n.replica(group)
-		switch k := w.rng.Intn(12); {
-		case k < 6:
-			w.actOnClient()
-		case k < 7:
-			l.g.prop.command(fsm.FlushCommand()) //nolint:errcheck // fails without leadership
-		case k < 9 || d.chosen[l].step == nil:
-			d.chooseStep(l)
-		default:
+		switch k := w.rng.Intn(100); {
+		case d.chosen[l].step != nil && k < 30:
 			d.race(l)
 			d.proposeStep(l)
 			d.race(l)
+		case d.chosen[l].step == nil && k < 2:
+			d.passRecords(l)
+			d.chooseStep(l)
+		case d.chosen[l].step == nil && k < 12:
+			d.chooseStep(l)
 		}
 		return
+	}
+}
+
+// passRecords lets the publishers and the consumers work undisturbed for a moment, and then flushes their records.
+// Single actions seldom fill a segment with settled records.
+func (d *worldDisks) passRecords(l *worldReplica) {
+	w := d.w
+	for round := range 6 {
+		for i := 0; i < len(w.clients) && !w.over(); i++ {
+			if at := w.clients[i].at(); at != nil && !at.awake() {
+				continue
+			}
+			switch c := w.clients[i].(type) {
+			case *worldPublisher:
+				for range max(3-round, 0) * 3 {
+					c.act()
+				}
+			case *worldConsumer:
+				c.drain()
+			}
+		}
+
+		if round == 2 && l.alive() {
+			l.g.prop.command(fsm.FlushCommand()) //nolint:errcheck // fails without leadership
+		}
+		w.advance()
+		w.advance()
 	}
 }
 
@@ -67,9 +93,12 @@ func (d *worldDisks) chooseStep(l *worldReplica) {
 		if p == nil || !l.alive() {
 			continue
 		}
-		if step := (rewriter{l.g}).examine(context.Background(), p); step != nil {
-			d.chosen[l] = worldStep{p, step}
-			return
+
+		for range 2 { // the first round only notes what is settled
+			if step := (rewriter{l.g}).examine(context.Background(), p); step != nil {
+				d.chosen[l] = worldStep{p, step}
+				return
+			}
 		}
 	}
 }
@@ -157,15 +186,31 @@ func (t *truth) stuckCommand(body []byte, isCurrent bool) {
 	case fsm.CreateShareGroupCommand(ShareGroupSpec{}, 0)[0]:
 		var c storepb.CreateShareGroup
 		decode(&c)
-		if string(c.Spec.Topic) == "late" {
-			t.addLateGroup(kernel.TopicID(c.TopicId), c.Spec.Owner)
+		names := t.groupNames[kernel.TopicID(c.TopicId)]
+		if names == nil || names[string(c.Spec.Group)] {
+			return
 		}
+
+		names[string(c.Spec.Group)] = true
+		t.lastGroup++
+		if string(c.Spec.Topic) == "late" {
+			t.addLateGroup(t.lastGroup, kernel.TopicID(c.TopicId), c.Spec.Owner)
+		}
+	case fsm.CreatePartitionsCommand(kernel.TopicID{}, nil, 0)[0]:
+		var c storepb.CreatePartitions
+		decode(&c)
+		if t.groupNames[kernel.TopicID(c.TopicId)] == nil {
+			t.groupNames[kernel.TopicID(c.TopicId)] = map[string]bool{}
+		}
+	case fsm.DropTopicCommand(kernel.TopicID{}, 0)[0]:
+		var c storepb.DropTopic
+		decode(&c)
+		delete(t.groupNames, kernel.TopicID(c.TopicId))
 	}
 }
 
 // addLateGroup records a share group that starts with the oldest records, and gives it consumers.
-func (t *truth) addLateGroup(topic kernel.TopicID, owner bool) {
-	id := t.groups[len(t.groups)-1].id + 1
+func (t *truth) addLateGroup(id ShareGroupID, topic kernel.TopicID, owner bool) {
 	t.addGroup(id, topic, owner, false)
 
 	g := t.byID[id]

@@ -37,6 +37,10 @@ type truth struct {
 
 	removed  map[place]bool          // by a step of the rewriter
 	keepsAll map[kernel.TopicID]bool // its retention was raised to no limit
+
+	// These give the ID of a new share group, in a history without splits.
+	groupNames map[kernel.TopicID]map[string]bool
+	lastGroup  ShareGroupID
 }
 
 // worldMessage is a message of a publisher.
@@ -96,6 +100,7 @@ func (t *truth) init(w *world) {
 	t.topics = map[PartitionID]kernel.TopicID{}
 	t.starts = map[PartitionID]int64{}
 	t.lost = map[place]bool{}
+	t.groupNames = map[kernel.TopicID]map[string]bool{}
 	t.removed = map[place]bool{}
 	t.keepsAll = map[kernel.TopicID]bool{}
 }
