@@ -181,7 +181,6 @@ func TestStatusNamesTheMessageThatStopsKeyCompaction(t *testing.T) {
 	if !strings.Contains(p.Object, "jobs") || !strings.Contains(p.Message, "offset 0 of partition 0") {
 		t.Errorf("got the problem %+v, want one that names the queue and the message", p)
 	}
-	t.Log(harness.Command(t, harness.Timeout, "status", "--url", "http://"+s.HTTP))
 
 	harness.Must(t, stuck.Ack(false))
 	wait.Equal(t, "the problem after the ack", "", func() string { return s.problem("kept_history").Kind })

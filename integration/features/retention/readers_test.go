@@ -120,17 +120,7 @@ func TestToolsSeeTheStuckMessage(t *testing.T) {
 			t.Errorf("find does not name the queue:\n%s", out)
 		}
 
-		wait.Equal(t, "the number of different checksums", 1, func() int {
-			sums := map[harness.Checksum]bool{}
-			for _, n := range s.Nodes {
-				for _, sum := range harness.Get[[]harness.Checksum](t, n.API(), "cluster/checksums") {
-					if sum.Topic == "jobs" && sum.Start == 0 {
-						sums[sum] = true
-					}
-				}
-			}
-			return len(sums)
-		})
+		harness.Must(t, s.SameChecksums(patience))
 
 		s.declare("parked", nil)
 		s.command("queue", "move", "jobs", "parked")
