@@ -264,8 +264,6 @@ func (s *shard) closeSessionHolder(sg *shareGroup, session string) {
 
 // reacquireBound gives bound records to their holders at the start of a term.
 func (s *shard) reacquireBound(sg *shareGroup) {
-	sg.sessionHolders = nil
-	sg.binding = nil
 	for _, p := range sortedIDs(sg.bound) {
 		s.reacquire(sg, s.sessionHolder(sg, sg.bound[p].session), p)
 	}

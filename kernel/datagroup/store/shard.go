@@ -568,17 +568,10 @@ func (s *shard) dropShare(sg *shareGroup) {
 	}
 
 	s.countDeleted(sg)
-	s.endConsumers(sg, kernel.Errorf(kernel.CodeDropped, "group", sg.Address().Group, "the queue or group was deleted"))
+	s.endTerm(sg, kernel.Errorf(kernel.CodeDropped, "group", sg.Address().Group, "the queue or group was deleted"))
 	sg.gone = true
 	sg.windows = nil
-	sg.group = nil
-	sg.deadLetters = nil
-	sg.deadLetterBatch = nil
-	sg.heldDeadLetters = nil
-	sg.notifyDeadLettersDone()
-	sg.sessionHolders = nil
 	sg.bound = nil
-	sg.binding = nil
 	sg.abandoned = nil
 	l := &sg.topic.state
 	l.shares = removeShare(l.shares, sg)
@@ -592,8 +585,8 @@ func (s *shard) dropShare(sg *shareGroup) {
 	sg.publishObstacles(false)
 }
 
-// endConsumers ends all consumers of a group.
-func (s *shard) endConsumers(sg *shareGroup, reason error) {
+// endTerm ends all consumers of a group, answers whatever waits for it, and resets its termState.
+func (s *shard) endTerm(sg *shareGroup, reason error) {
 	s.endFetches(sg, reason)
 	ids := make([]sharegroup.ConsumerID, 0, len(sg.consumers))
 	for id := range sg.consumers {
@@ -609,13 +602,14 @@ func (s *shard) endConsumers(sg *shareGroup, reason error) {
 	for _, a := range sg.parked {
 		a.done <- reason
 	}
-	sg.consumers = nil
-	sg.stale = nil
-	sg.parked = nil
+	for _, over := range sg.deadLetterWaiters {
+		close(over)
+	}
+
 	s.unguard(sg)
 	s.dues.remove(sg)
-	sg.enforced = false
 	s.deactivate(sg)
+	sg.termState = termState{}
 }
 
 // subscribe notifies the group of future appends.
@@ -697,20 +691,13 @@ func (s *shard) stepDown(reason error) {
 				continue
 			}
 
-			s.endConsumers(sg, reason)
+			group := sg.group
+			s.endTerm(sg, reason)
 			for _, w := range sg.windows {
-				sg.group.Unlead(w.part.Index)
+				group.Unlead(w.part.Index)
 				w.reservedTo = 0
 				w.keyCursor = nil
 			}
-
-			sg.group = nil
-			sg.deadLetters = nil
-			sg.deadLetterBatch = nil
-			sg.sessionHolders = nil
-			sg.heldDeadLetters = nil
-			sg.deadLetterBytes = 0
-			sg.notifyDeadLettersDone()
 			s.touch(sg)
 		}
 	}
