@@ -57,6 +57,16 @@ var stuckCases = map[string]func(*site) [][]byte{
 		s.work(traffic, "", amqp.Publishing{Priority: 9})
 		return [][]byte{stuckBody}
 	},
+	"blocked key": func(s *site) [][]byte {
+		s.declare("jobs", amqp.Table{"x-order-by": "header:account"})
+		blocked := []byte("waits for the stuck job")
+		for _, body := range [][]byte{stuckBody, blocked} {
+			s.publish("", amqp.Publishing{Body: body, Headers: amqp.Table{"account": "a"}})
+		}
+		s.get(s.channel(), "jobs")
+		s.work(traffic, "", amqp.Publishing{Headers: amqp.Table{"account": "b"}})
+		return [][]byte{stuckBody, blocked}
+	},
 	"storage quota": func(s *site) [][]byte {
 		s.command("quota", "set", "--tenant", "/", "max-stored-bytes=32MiB")
 		s.declare("jobs", nil)

@@ -150,6 +150,7 @@ func (s *site) awaitSmall() {
 // restart kills all nodes and starts them again.
 func (s *site) restart() {
 	s.t.Helper()
+	harness.Must(s.t, s.ch.Close()) // waits until its acks are durable
 	for _, n := range s.Nodes {
 		n.Kill()
 	}

@@ -84,7 +84,8 @@ func (s *worldConsumer) join() bool {
 	fresh := &now
 	c, err := s.life.g.Join(s.group.id, kernel.ConsumerOptions{AutoSettle: s.auto}, fresh)
 	if err != nil {
-		if kernel.CodeOf(err) != kernel.CodeUnavailable && s.life.data.owns().has(s.part) {
+		isEarly := s.group.isLate && kernel.CodeOf(err) == kernel.CodeNotFound
+		if kernel.CodeOf(err) != kernel.CodeUnavailable && !isEarly && s.life.data.owns().has(s.part) {
 			s.w.failf("join: %v", err)
 		}
 		s.leave()

@@ -214,6 +214,7 @@ func (t *truth) addLateGroup(id ShareGroupID, topic kernel.TopicID, owner bool) 
 	t.addGroup(id, topic, owner, false)
 
 	g := t.byID[id]
+	g.isLate = true
 	for _, part := range t.partsOf(topic) {
 		for offset := range t.starts[part] {
 			g.settled[place{part, offset}] = 1

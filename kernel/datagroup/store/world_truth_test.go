@@ -71,6 +71,7 @@ type worldShareGroup struct {
 	id           ShareGroupID
 	owner, dying bool
 	turns        bool // the owner flag changes during the history
+	isLate       bool // created after the set-up, so a leader may not have applied that yet
 	qos2Requests bool // has a QoS 2 consumer session
 	epochs       map[PartitionID]uint32
 	topic        kernel.TopicID
