@@ -106,7 +106,8 @@ func (s *Service) watch(before, after *catalog.State, changes []catalog.Op) {
 			due = true
 		case catalog.DropTopic:
 			t, ok := before.TopicByID(op.ID)
-			due = due || (ok && t.Kind == kernel.Plain && !t.Volatile())
+			mayHaveOffsets := ok && (t.Log || t.Fetched) // a commit sets Fetched on every other topic
+			due = due || mayHaveOffsets
 		}
 	}
 	if !due {

@@ -1,10 +1,14 @@
 package consumergroup_test
 
 import (
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -103,6 +107,37 @@ func TestOffsetsOfDeletedTopicAreDeleted(t *testing.T) {
 		t.Errorf("offsets = %+v, %v; want %+v", got, err, offsets[1:])
 	}
 	wait.Equal(t, "one key is left", 1, func() int { return consumerGroupKeys(t, b) })
+}
+
+// A sweep allocates for each offset that it reads, so the test counts allocations.
+func TestDeletingAQueueThatKafkaNeverUsedReadsNoOffsets(t *testing.T) {
+	slow.Skip(t)
+	const groups, partitions = 300, 100
+	b := brokertest.Open(t, t.TempDir())
+	c := brokertest.Connect(t, b)
+	topic, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "orders", Partitions: partitions})
+	brokertest.Must(t, err)
+	offsets := make([]consumergroup.Offset, partitions)
+	for i := range offsets {
+		offsets[i] = consumergroup.Offset{Topic: topic.ID, Partition: int32(i)}
+	}
+	for i := range groups {
+		brokertest.Must(t, c.CommitOffsets(brokertest.EpochOf(t, c), strconv.Itoa(i), offsets))
+	}
+
+	// The least of three results leaves out the broker's periodic work.
+	least := math.Inf(1)
+	for range 3 {
+		least = min(least, testing.AllocsPerRun(1, func() {
+			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "job", Durable: true})
+			brokertest.Must(t, c.DeleteTopic(brokertest.Soon(t), "job"))
+			kernel.Sleep(t.Context(), 1500*time.Millisecond) // a sweep would start within a second
+		}))
+	}
+
+	if least >= groups*partitions {
+		t.Errorf("allocations for a deletion: got %.0f, want fewer than the %d offsets", least, groups*partitions)
+	}
 }
 
 func TestRecreatedTenantHasNoConsumerGroups(t *testing.T) {
