@@ -11,7 +11,8 @@ import (
 // Every change of members or subscriptions raises the group epoch and computes a target
 // assignment at once, so the assignment epoch equals the group epoch. Each member then moves
 // to its target on its own; see reconcile. Replies wait until the state that they show is
-// persisted, so a later coordinator knows every partition that a member may own.
+// persisted, so a later coordinator knows every partition that a member may own. The only change that is not
+// persisted is the new epoch of a member that keeps its assignment, which a later coordinator can derive.
 type consumerGroup struct {
 	*outbox
 	limits   *Limits
@@ -218,8 +219,9 @@ func (g *consumerGroup) sender(q *ConsumerHeartbeat) (*consumer, Error) {
 		return c, OK
 	}
 
-	// The response that raised the member's epoch may have been lost.
-	if q.Epoch != c.previousEpoch || slices.ContainsFunc(q.Owned, func(p Partition) bool { return g.owners[p] != c }) {
+	// The response that raised the member's epoch may have been lost, or enterGroupEpoch may have raised it without one.
+	isBehind := c.previousEpoch > 0 && c.previousEpoch <= q.Epoch && q.Epoch < c.epoch
+	if !isBehind || slices.ContainsFunc(q.Owned, func(p Partition) bool { return g.owners[p] != c }) {
 		return nil, FencedMemberEpoch
 	}
 	return c, OK

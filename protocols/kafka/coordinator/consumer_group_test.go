@@ -332,3 +332,54 @@ func FuzzConsumerMetadata(f *testing.F) {
 		}
 	})
 }
+
+func TestMembersThatKeepTheirAssignmentEnterTheGroupEpochWithoutASave(t *testing.T) {
+	withConsumerRig(t, func(r *consumerRig) {
+		// With more members than partitions, a further join changes no assignment.
+		var members []*testConsumer
+		beat := func(m *testConsumer) {
+			m.owned = m.told
+			s := <-r.start(m, m.epoch)
+			r.expect("heartbeat of "+m.id, s.Err, OK)
+			m.receive(s)
+		}
+		join := func() {
+			members = append(members, newTestConsumer(fmt.Sprint("m", len(members))))
+			beat(members[len(members)-1])
+		}
+		stored := func() (value []byte) {
+			value, _ = r.store.Load(t.Context(), r.store.epoch, r.key)
+			return value
+		}
+		for range 8 {
+			join()
+		}
+		for _, m := range slices.Repeat(members, 4) {
+			beat(m)
+		}
+
+		join()
+		before := stored()
+		for _, m := range members[:4] {
+			beat(m)
+		}
+		if !bytes.Equal(stored(), before) {
+			t.Error("stored group after the heartbeats of unchanged members: got a new one, want that of the join")
+		}
+
+		// Half of the members have been told the new epoch, which the next coordinator cannot know.
+		r.failOver()
+		for _, m := range members {
+			r.expect("commit of "+m.id, r.c.Commit(r.key, m.id, "", m.epoch), OK)
+			beat(m)
+		}
+
+		d, _ := r.c.DescribeConsumers(r.key)
+		for i, m := range d.Members {
+			if d.State != Stable || m.Epoch != d.Epoch || members[i].epoch != d.Epoch {
+				t.Errorf("%s: got the epoch %d, its client %d and the state %v, want %d and a stable group",
+					m.ID, m.Epoch, members[i].epoch, d.State, d.Epoch)
+			}
+		}
+	})
+}

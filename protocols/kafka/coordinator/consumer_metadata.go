@@ -171,6 +171,7 @@ func (g *consumerGroup) start(limits *Limits, out *outbox, seen, now time.Time) 
 	g.limits = limits
 	g.outbox = out
 	for _, c := range g.members {
+		g.enterGroupEpoch(c)
 		c.seen = seen
 		if len(c.revoking) > 0 {
 			c.deadline = now.Add(c.rebalance)

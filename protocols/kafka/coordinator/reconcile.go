@@ -37,8 +37,8 @@ func (g *consumerGroup) reconcile(c *consumer, owned []Partition, reported bool,
 		g.own(c, free)
 	}
 	if c.epoch != g.epoch {
+		g.dirty = g.dirty || !c.keepsItsAssignment()
 		c.epoch = g.epoch
-		g.dirty = true
 	}
 	if c.oldestEpoch == 0 {
 		c.oldestEpoch = c.epoch
@@ -50,6 +50,27 @@ func (g *consumerGroup) reconcile(c *consumer, owned []Partition, reported bool,
 // because in that epoch the member's assignment is a subset of its target.
 func (g *consumerGroup) reconciled(c *consumer) bool {
 	return c.epoch == g.epoch && len(c.assigned) == len(c.target)
+}
+
+// keepsItsAssignment reports whether a member already owns exactly its target, so that entering the group epoch changes
+// nothing else about it. Most members of a large group are in that state after a join. Their step is not saved, because each
+// save stores the whole group. A coordinator that loads the group repeats the step instead; see enterGroupEpoch.
+func (c *consumer) keepsItsAssignment() bool {
+	isActive := !c.classic() && !c.away && c.oldestEpoch > 0
+	return isActive && len(c.revoking) == 0 && slices.Equal(c.assigned, c.target)
+}
+
+// enterGroupEpoch moves a loaded member to the group epoch if an earlier coordinator may have done so without a save. The
+// client may be in either epoch, and sender accepts both, as it does after a lost response.
+func (g *consumerGroup) enterGroupEpoch(c *consumer) {
+	if c.epoch == g.epoch || !c.keepsItsAssignment() {
+		return
+	}
+
+	if c.previousEpoch == 0 {
+		c.previousEpoch = c.epoch
+	}
+	c.epoch = g.epoch
 }
 
 // available returns the partitions of a member's target that nobody owns.
