@@ -16,6 +16,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
@@ -244,7 +245,7 @@ func TestGroupThatRetentionHasOvertaken(t *testing.T) {
 
 	_, err := admin.DeleteRecords(t.Context(), at(10))
 	harness.Must(t, err)
-	p := await(t, b.API(), "overtaken_group", "warning", "8 messages")
+	p := await(t, b.API(), "unused_groups", "warning", "8 messages")
 	if lag := harness.Get[object](t, b.API(), "groups/%2F/readers")["lag"]; lag != 8.0 {
 		t.Errorf("lag: got %v, want 8", lag)
 	}
@@ -252,6 +253,26 @@ func TestGroupThatRetentionHasOvertaken(t *testing.T) {
 	_, command, _ := strings.Cut(p.Advice, ": trivium ")
 	run(t, b.Addresses, command)
 	awaitNone(t, b.API())
+}
+
+func TestOvertakenGroupsWithoutMembersShareOneWarning(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "topic create events")
+	client := b.DialKafka(t, kgo.DefaultProduceTopic("events"))
+	harness.Must(t, client.ProduceSync(t.Context(), kgo.StringRecord("a"), kgo.StringRecord("b")).FirstErr())
+	admin := kadm.NewClient(client)
+	start := kadm.OffsetsList{{Topic: "events", At: 0, LeaderEpoch: -1}}.Offsets()
+	for i := range 100 {
+		harness.Must(t, admin.CommitAllOffsets(t.Context(), fmt.Sprint("instance-", i), start))
+	}
+
+	_, err := admin.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: "events", At: 2}}.Offsets())
+	harness.Must(t, err)
+
+	await(t, b.API(), "unused_groups", "warning", "100 Kafka consumer groups")
+	if got := harness.Get[[]object](t, b.API(), "problems"); len(got) != 1 {
+		t.Errorf("problems: got %v, want only the summary", got)
+	}
 }
 
 func TestExpiringCertificate(t *testing.T) {

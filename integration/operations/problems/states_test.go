@@ -759,7 +759,7 @@ func testOrdinaryTroubles(t *testing.T) {
 	}
 
 	await(t, p.API(), "discards", "warning", "session backlog")
-	await(t, p.API(), "overtaken_group", "warning", "finished")
+	await(t, p.API(), "unused_groups", "warning", "finished")
 	await(t, p.API(), "overtaken_group", "warning", "moved")
 	await(t, p.API(), "overtaken_group", "warning", "auditor")
 	p.run("shovel delete feeder")

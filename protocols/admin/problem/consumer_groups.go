@@ -18,7 +18,8 @@ import (
 const tenantsAtOnce = 8
 
 // ofConsumerGroups returns the Kafka consumer groups that have missed records, because retention deleted the records at
-// their committed offsets.
+// their committed offsets. Applications with a group ID for each instance leave many groups without members behind, so
+// those of a tenant share one problem.
 func (s *Service) ofConsumerGroups(ctx context.Context) []Problem {
 	tenants := s.broker.View.Tenants()
 	found := make([][]Problem, len(tenants))
@@ -44,6 +45,7 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 	}
 
 	topics := s.measureTopicsOf(ctx, groups, func(t *kernel.Topic) bool { return t.Config.Deletes() })
+	var unused unusedGroups
 	for _, g := range groups {
 		var missed, widest int64
 		var overtaken []string
@@ -58,18 +60,21 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 			continue
 		}
 
-		// It is an error only if a member is reading an overtaken topic. Otherwise the group may have been abandoned, or
-		// have moved on to other topics.
+		if g.Members == 0 {
+			unused.add(g.Name, overtaken[0], missed)
+			continue
+		}
+
+		// It is an error only if a member is reading an overtaken topic. Otherwise the group may have moved on to other topics.
 		topic, reading := s.topicInUse(ctx, t.Name(), &g, slices.Compact(overtaken))
 		onlyMarkers := widest == 1 // many clients do not commit the marker that ends the last transaction
 
 		message := fmt.Sprintf(
 			"Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.",
 			g.Name, messages(missed), topic)
-		rewind := kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start")
-		advice := "Raise the topic's retention or add consumers, and delete the group if it is unused. " +
+		advice := "Raise the topic's retention or add consumers. " +
 			"To read every partition of the topic from its oldest record, also those that were not overtaken, " +
-			"stop the consumers and run: " + rewind
+			"stop the consumers and run: " + rewindCommand(t.Name(), g.Name, topic)
 		list = append(list, Problem{
 			Kind:     OvertakenGroup,
 			Severity: errorIf(reading && !onlyMarkers),
@@ -82,7 +87,57 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 			Public:   Text{message, advice},
 		})
 	}
+
+	if unused.count > 0 {
+		list = append(list, unused.problem(t.Name()))
+	}
 	return list
+}
+
+func rewindCommand(tenant, group, topic string) string {
+	return kernel.Command(tenant, []string{"group", "rewind", "--topic=" + topic}, group, "start")
+}
+
+// unusedGroups summarizes the groups of a tenant that retention has overtaken and that have no members.
+type unusedGroups struct {
+	count int
+
+	// The example is the group that has missed the most records.
+	group, topic string
+	missed       int64
+}
+
+func (u *unusedGroups) add(group, topic string, missed int64) {
+	u.count++
+	if missed > u.missed {
+		u.group = group
+		u.topic = topic
+		u.missed = missed
+	}
+}
+
+func (u *unusedGroups) problem(tenant string) Problem {
+	groups := "1 Kafka consumer group that has"
+	if u.count > 1 {
+		groups = fmt.Sprintf("%d Kafka consumer groups that have", u.count)
+	}
+
+	message := fmt.Sprintf("Retention has overtaken %s no members. "+
+		"For example, group '%s' has not committed %s that retention has deleted, such as in topic '%s'.",
+		groups, u.group, messages(u.missed), u.topic)
+	advice := "If no application will use these groups again, do nothing, because their offsets expire after kafka.offsets_retention. " +
+		"Otherwise raise the topic's retention. To let the group of the example continue with the oldest record, run: " +
+		rewindCommand(tenant, u.group, u.topic)
+	return Problem{
+		Kind:     UnusedGroups,
+		Severity: Warning,
+		Tenant:   tenant,
+		Title:    "Retention has overtaken Kafka groups without members",
+		Object:   Object{GroupObject, u.group},
+		Message:  message,
+		Advice:   advice,
+		Public:   Text{message, advice},
+	}
 }
 
 // topicInUse returns one of topics that is assigned to a member of a group. If there is none, it returns the first
@@ -93,10 +148,6 @@ func (s *Service) topicInUse(
 	g *consumergroup.Group,
 	topics []string,
 ) (topic string, ok bool) {
-	if g.Members == 0 {
-		return topics[0], false
-	}
-
 	assigned, _ := s.broker.ConsumerGroups.AssignedTopics(ctx, tenant, g.Name) // ofObstacles reports a data group that does not answer
 	if i := slices.IndexFunc(topics, func(name string) bool { return assigned[name] }); i >= 0 {
 		return topics[i], true

@@ -69,6 +69,7 @@ const (
 	Shovel         Kind = "shovel"
 	Discards       Kind = "discards"
 	OvertakenGroup Kind = "overtaken_group"
+	UnusedGroups   Kind = "unused_groups"
 	OpenFiles      Kind = "open_files"
 	Failing        Kind = "failing"
 	Stuck          Kind = "stuck"
@@ -85,7 +86,7 @@ var kinds = []Kind{
 	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles,
 	Loopback, DefinitionsFile,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
-	KeptHistory, FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
+	KeptHistory, FullQueue, Discards, Refusals, OvertakenGroup, UnusedGroups, Policy, Unchecked,
 }
 
 // Problem is one thing that is wrong.

@@ -27,8 +27,9 @@ groups:
           summary: "Cluster {{ $labels.job }} has discarded messages that it had accepted"
           description: Run trivium status for the reason and what to do.
 
+      # Every replay over Kafka can leave a group without members, whose warning lasts until its offsets expire.
       - alert: TriviumWarning
-        expr: max by (job, kind) (trivium_problems{severity="warning"}) > 0
+        expr: max by (job, kind) (trivium_problems{severity="warning", kind!="unused_groups"}) > 0
         for: 15m
         labels:
           severity: warning

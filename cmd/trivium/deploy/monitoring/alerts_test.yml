@@ -36,6 +36,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'trivium_problems{job="trivium",instance="n1",kind="full_queue",severity="warning"}', values: 1x30}
+      - {series: 'trivium_problems{job="trivium",instance="n1",kind="unused_groups",severity="warning"}', values: 1x30}
       - {series: 'trivium_problems{job="trivium",instance="n1",kind="refusals",severity="warning"}', values: 0x20 1x10}
     alert_rule_test:
       - {alertname: TriviumWarning, eval_time: 10m, exp_alerts: []}
