@@ -285,10 +285,5 @@ func mayBeRebound(r *http.Request) bool {
 // isCrossOriginWrite checks Sec-Fetch-Site, or else Origin and Host. Clients other than
 // browsers send neither Sec-Fetch-Site nor Origin, and pass.
 func (c *httpCaller) isCrossOriginWrite() bool {
-	r := c.r
-	if c.Operation.SideEffects {
-		r = r.Clone(c.ctx)
-		r.Method = http.MethodPost
-	}
-	return new(http.CrossOriginProtection).Check(r) != nil
+	return new(http.CrossOriginProtection).Check(c.r) != nil
 }

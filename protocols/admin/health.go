@@ -9,9 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
-	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -174,51 +172,15 @@ func checkProtocol(c *caller, req *api.ProtocolPath) (*api.HealthCheck, error) {
 	}, nil
 }
 
-// alivenessQueue is the queue that the aliveness test uses, as in RabbitMQ.
-const alivenessQueue = "aliveness-test"
-
-// checkAliveness declares a queue, publishes a
-// message and consumes it.
+// checkAliveness fails if the user may not enter the tenant, or if the node would not take a publish. As in RabbitMQ 4.2, it
+// creates and publishes nothing, so that a monitor needs no right to write.
 func checkAliveness(c *caller, req *api.TenantPath) (*api.HealthCheck, error) {
-	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
-		if _, err := conn.DeclareQueue(c.ctx, topology.QueueSpec{Name: alivenessQueue}); err != nil {
-			return err
-		}
-
-		r, _, err := amqpmessage.FromJSON("", alivenessQueue, nil, []byte("test_message"), c.bareName())
-		if err != nil {
-			return err
-		}
-
-		out := make(publishResult, 1)
-		p := conn.Publisher(out).Essential() // a full vhost is no failure of the node
-		defer p.Close()
-
-		if _, err := p.ToExchange("", alivenessQueue, r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
-			return err
-		}
-		if err := out.wait(c); err != nil {
-			return err
-		}
-
-		consumer, err := conn.Join(c.ctx, kernel.QueueAddress(req.VHost, alivenessQueue),
-			kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
-		if err != nil {
-			return err
-		}
-		defer consumer.Leave()
-
-		got := 0
-		if err := consumer.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = len(batch) }); err != nil {
-			return err
-		}
-		if got == 0 {
-			return fmt.Errorf("aliveness test in %q: the published message was not delivered", req.VHost)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := c.withConn(req.VHost, func(*broker.Conn) error { return nil }); err != nil {
 		return nil, err
 	}
-	return passed(), nil
+
+	if alarms := c.s.node.CurrentAlarms(); alarms.Any() {
+		return failed("publishing is blocked, because the cluster is low on " + alarms.Resources()), nil
+	}
+	return c.s.readiness(), nil
 }

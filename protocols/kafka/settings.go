@@ -117,6 +117,10 @@ func (s *Server) maxBatchBytes(config kernel.TopicConfig) int {
 // batchBytesCeiling caps max.message.bytes at the largest batch that the log stores.
 const batchBytesCeiling = 16 << 20
 
+// kafkaVersion is the release of Apache Kafka whose behaviour Trivium follows. Tools such as Kafbat UI read it from the
+// broker's settings, to choose the requests that they send.
+const kafkaVersion = "4.4"
+
 // brokerSettings returns the settings of this broker.
 func brokerSettings(c *conn) []setting {
 	cfg := &c.srv.cfg
@@ -133,6 +137,7 @@ func brokerSettings(c *conn) []setting {
 		},
 		{name: "delete.topic.enable", value: "true", kind: boolean},
 		{name: "fetch.max.bytes", value: strconv.Itoa(cfg.MaxFetchBytes), kind: integer},
+		{name: "inter.broker.protocol.version", value: kafkaVersion, kind: text},
 		{name: "log.cleanup.policy", value: "delete", kind: list},
 		{name: "log.message.timestamp.type", value: "CreateTime", kind: text},
 		{name: "log.retention.ms", value: strconv.FormatInt(kernel.RetainWeek.Millis(), 10), kind: long},

@@ -37,7 +37,6 @@ func checkCrossOrigin(t *testing.T, c harness.API) {
 		c.Expect(t, 403, "DELETE", "users/guest", "")
 		c.Expect(t, 403, "POST", "backup", "")
 		c.Expect(t, 403, "POST", "cluster/rebalance", "")
-		c.Expect(t, 403, "GET", "aliveness-test/%2F", "")
 		c.Expect(t, 404, "GET", "users/eve", "")
 	}
 

@@ -53,6 +53,7 @@ func TestMemoryAlarm(t *testing.T) {
 	if !b.HasAlarm(t) {
 		t.Error("the health check knows of no alarm")
 	}
+	b.API().Expect(t, 503, "GET", "aliveness-test/%2F", nil)
 	if used := b.Resident(t); used > 2*limit {
 		t.Errorf("%d MiB are resident, the limit is %d MiB", used>>20, limit>>20)
 	}

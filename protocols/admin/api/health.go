@@ -67,13 +67,12 @@ var (
 	})
 
 	CheckAliveness = declare[TenantPath, *HealthCheck](sectionHealth, Declaration{
-		Route:       "GET /api/aliveness-test/{vhost}",
-		Summary:     "Check that a tenant can be used",
-		Role:        RoleManagement,
-		Tenant:      OwnTenant,
-		Audit:       NotAudited,
-		Lenient:     true,
-		SideEffects: true,
+		Route:   "GET /api/aliveness-test/{vhost}",
+		Summary: "Check that a tenant can be used",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
 	})
 
 	CheckInService = declare[NoParameters, *HealthCheck](sectionHealth, Declaration{

@@ -38,8 +38,6 @@ type Declaration struct {
 	Lenient bool
 	// Columns lets the parameter columns select fields of the response, as it does for every List.
 	Columns bool
-	// SideEffects marks a GET that changes something. A page of another origin may not send it.
-	SideEffects bool
 	// Unmetered exempts a request from the initial memory reservation, so that it never waits for other requests to
 	// free memory.
 	Unmetered bool
