@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
@@ -72,7 +73,7 @@ func TestHeaderFrameFits(t *testing.T) {
 		for _, n := range names {
 			table = fieldtable.AppendBytesField(table, n, big[:4000])
 		}
-		return append(own(), kernel.Header{Key: kernel.HeaderTable, Value: table})
+		return append(own(), kernel.Header{Key: kernel.HeaderTable, Value: binaryheader.Encode(nil, table)})
 	}
 
 	many := make([]string, 1000)

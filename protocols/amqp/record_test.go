@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -30,7 +31,7 @@ func TestDeliveryCount(t *testing.T) {
 	c := benchConn(&loop{})
 	h := fieldtable.AppendLongField(nil, amqpmessage.HeaderDeliveryCount, 77)
 	_, names, table := delivered(t, c, &kernel.Record{Headers: []kernel.Header{
-		{Key: kernel.HeaderExchange, Value: []byte{}}, {Key: kernel.HeaderTable, Value: h},
+		{Key: kernel.HeaderExchange, Value: []byte{}}, {Key: kernel.HeaderTable, Value: binaryheader.Encode(nil, h)},
 		{Key: kernel.HeaderContentType, Value: []byte("text/plain")},
 	}}, 3)
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/codebase/formats"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
@@ -17,6 +18,6 @@ func TestFormatOfStoredMessages(t *testing.T) {
 			valueSize:   300,
 			footer:      wire.Append(wire.AppendKind(nil, wire.KindFooter), wire.Map{}),
 		}
-		return map[string][]byte{"header": []byte(headerStored), "empty": new(storedForm).append(nil), "full": full.append(nil)}
+		return map[string][]byte{"header": []byte(binaryheader.AMQP10), "empty": new(storedForm).append(nil), "full": full.append(nil)}
 	})
 }

@@ -33,7 +33,7 @@ var allowedImports = []struct {
 	{"kernel/kernelpb", []string{"kernel"}},
 	{"kernel/rules/routing", []string{"kernel", "kernel/rules/mqttstring", "storage/codec", "metasvc/pmap"}},
 	{"kernel/rules/policy", []string{"kernel"}},
-	{"kernel/rules/predicate", []string{"kernel"}},
+	{"kernel/rules/predicate", []string{"kernel", "kernel/rules/binaryheader"}},
 	{"kernel/rules/access", []string{"kernel", "kernel/kernelpb", "kernel/rules/kafkaname", "kernel/rules/routing"}},
 	{"kernel/rules/auth", []string{"kernel", "kernel/rules/access"}},
 	{"kernel/protocolstate/kafka", append([]string{"kernel/protocolstate/kafka"}, belowProtocolState...)},
@@ -171,7 +171,7 @@ var adapterImports = []string{
 	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
 	"kernel/control/topology", "kernel/protocolstate/kafka/transaction",
 	"kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
-	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/fieldtable",
+	"kernel/rules/amqpmessage", "kernel/rules/attempts", "kernel/rules/binaryheader", "kernel/rules/fieldtable",
 	"kernel/rules/kafkaname", "kernel/rules/mqttstring", "kernel/rules/queuesettings",
 }
 

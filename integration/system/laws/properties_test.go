@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	goamqp "github.com/Azure/go-amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -37,6 +38,7 @@ type content struct {
 	properties properties
 	over       protocol // empty if the client sees no properties
 	partition  int32    // over Kafka
+	notText    []string // over Kafka, the headers that are null or not UTF-8
 }
 
 // webhook stands for the protocol in which a web service receives messages.
@@ -96,6 +98,11 @@ func (p properties) seenOver(over protocol) properties {
 
 // checkProperties checks the properties of one delivery.
 func checkProperties(a *arrival, got delivery) *violation {
+	// The publishers set only text and typed AMQP headers, so any other header is the broker's.
+	if len(got.notText) > 0 {
+		return broken(accounting, "a header is not text", "over Kafka with the null or binary headers %q, want none", got.notText)
+	}
+
 	isBare := !slices.ContainsFunc(allProperties, func(name string) bool { return got.properties[name] != "" })
 	if isBare && a.mayBeBare {
 		return nil
@@ -252,11 +259,14 @@ func (p properties) toKafka() (headers []kgo.RecordHeader) {
 }
 
 func contentOfKafka(got *kgo.Record) content {
-	p := properties{}
+	c := content{body: string(got.Value), properties: properties{}, over: kafka, partition: got.Partition}
 	for _, h := range got.Headers {
-		p[h.Key] += string(h.Value) // so that a repeated one differs
+		c.properties[h.Key] += string(h.Value) // so that a repeated one differs
+		if h.Value == nil || !utf8.Valid(h.Value) {
+			c.notText = append(c.notText, h.Key)
+		}
 	}
-	return content{body: string(got.Value), properties: p, over: kafka, partition: got.Partition}
+	return c
 }
 
 // text returns the value of an optional field.

@@ -329,6 +329,12 @@ func (m *message) headers() map[string]any {
 	headers := map[string]any{}
 	if label := m.properties()[labelHeader]; label != "" {
 		headers[labelHeader] = label
+
+		// The encodings of these values are not text, which a Kafka consumer must not notice.
+		if m.protocol == amqp091 || m.protocol == amqp10 {
+			headers["number"] = int64(128)
+			headers["void"] = nil
+		}
 	}
 
 	switch m.to.exchange {

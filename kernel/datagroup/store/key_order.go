@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -49,7 +50,7 @@ func orderingKey(v *record.View, orderBy string) []byte {
 
 // typedHeader returns the bytes of an AMQP header that has no text form, or nil.
 func typedHeader(v *record.View, name string) []byte {
-	table, _ := v.Header(kernel.HeaderTable)
+	table, _ := binaryheader.Read(nil, v, kernel.HeaderTable)
 	for w := fieldtable.WalkTable(table); w.Next(); {
 		if string(w.Name) == name {
 			return w.Value

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
@@ -58,7 +59,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 		l.record.Key = []byte(l.key)
 	}
 	if l.table != nil {
-		l.add(kernel.HeaderTable, l.table)
+		l.add(kernel.HeaderTable, binaryheader.Encode(nil, l.table))
 	}
 
 	// The dead letter is stored in a batch that the broker encodes, which would hide where it came from.
@@ -113,7 +114,7 @@ func (l *letter) copy(v *kernel.View) (died bool) {
 type address struct {
 	exchange, key string
 	ownKey        bool   // the record's key is not the address
-	table         []byte // typed headers, aliased; nil = none
+	table         []byte // typed headers; nil = none
 	expires       string
 	stated        string // time to live as its publisher gave it
 	dated         bool   // the client set the timestamp
@@ -139,7 +140,7 @@ func addressOf(v *kernel.View, topic string) (a address) {
 			case kernel.HeaderTimestamp:
 				a.dated = true
 			case kernel.HeaderTable:
-				a.table = value
+				a.table = binaryheader.Decode(nil, value)
 			}
 		}
 	}

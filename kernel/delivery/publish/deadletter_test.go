@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 )
 
 // awaitCounts waits until a queue has the given numbers of ready and unacked records.
@@ -205,7 +206,8 @@ func TestDeadLetterWithMalformedHeaderTableIsStored(t *testing.T) {
 
 	p := brokertest.NewPublisher(t, c)
 	p.Token++
-	r := &kernel.Record{Value: []byte("v"), Headers: []kernel.Header{{Key: kernel.HeaderTable, Value: []byte{1, 2, 3}}}}
+	malformed := binaryheader.Encode(nil, []byte{1, 2, 3})
+	r := &kernel.Record{Value: []byte("v"), Headers: []kernel.Header{{Key: kernel.HeaderTable, Value: malformed}}}
 	if _, err := p.Raw.ToExchange("", "q", r, kernel.PublishOptions{}, p.Token); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -152,8 +153,9 @@ func TestStoredRecords(t *testing.T) {
 		{"persistent", Properties{Flags: HasDeliveryMode, DeliveryMode: 2}, `key=rk mq.exchange="x"`},
 		{"transient", Properties{Flags: HasDeliveryMode, DeliveryMode: 1}, `key=rk mq.exchange="x" mq.delivery-mode="1"`},
 		{"texts", table(fieldtable.Field{Name: "a", Value: "1"}, fieldtable.Field{Name: "a", Value: "2"},
-			fieldtable.Field{Name: "type", Value: "t"}, fieldtable.Field{Name: "v"}),
-			`key=rk mq.exchange="x" a="1" a="2" mq.user.type="t" v=null`},
+			fieldtable.Field{Name: "type", Value: "t"}),
+			`key=rk mq.exchange="x" a="1" a="2" mq.user.type="t"`},
+		{"void", table(fieldtable.Field{Name: "v"}), `key=rk mq.exchange="x" mq.amqp=table(1)`},
 		{"reserved", table(fieldtable.Field{Name: "mq.qos", Value: "9"}), `key=rk mq.exchange="x" mq.user.mq.qos="9"`},
 		{"empty table", table(), `key=rk mq.exchange="x" mq.amqp=""`},
 		{"numbers", table(fieldtable.Field{Name: "n", Value: int8(-1)}, fieldtable.Field{Name: "u", Value: uint16(65535)},
@@ -176,7 +178,7 @@ func TestStoredRecords(t *testing.T) {
 				case h.Value == nil:
 					fmt.Fprintf(&s, " %s=null", h.Key)
 				case h.Key == kernel.HeaderTable && len(h.Value) > 0:
-					table, err := fieldtable.Read(h.Value)
+					table, err := fieldtable.Read(binaryheader.Decode(nil, h.Value))
 					must(t, err)
 					fmt.Fprintf(&s, " %s=table(%d)", h.Key, len(table))
 				default:

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 )
 
 // Limits of a Spec, which bound the work for one record.
@@ -94,6 +95,7 @@ type Predicate struct {
 	headers []header
 	fields  []field
 	lower   []byte // buffer for IgnoreCase
+	decoded []byte // buffer for the data of a binary header
 }
 
 // Compile checks and compiles s, which must not change afterwards. Errors: CodeInvalid.
@@ -206,6 +208,10 @@ func (p *Predicate) hasText(v *kernel.View) bool {
 		if !ok {
 			return false
 		}
+		if v.IsBrokerEncoded() && binaryheader.Is(stringOf(name)) {
+			p.decoded = binaryheader.Decode(p.decoded, value)
+			value = p.decoded
+		}
 		if p.contains(value) && (!v.IsBrokerEncoded() || isPublishersText(name)) {
 			return true
 		}
@@ -216,7 +222,7 @@ func (p *Predicate) hasText(v *kernel.View) bool {
 // publisher sent, rather than the broker's own notes, such as an expiry time.
 func isPublishersText(name []byte) bool {
 	return !bytes.HasPrefix(name, []byte(kernel.HeaderReserved)) || bytes.HasPrefix(name, []byte(kernel.HeaderUser)) ||
-		string(name) == kernel.HeaderRoute || string(name) == kernel.HeaderTable
+		string(name) == kernel.HeaderRoute || binaryheader.Is(stringOf(name))
 }
 
 func (p *Predicate) contains(b []byte) bool {

@@ -49,6 +49,8 @@ func annotate(spec *Spec, cluster string, m *Message) error {
 		return err
 	}
 
+	amqpmessage.KeepNonTextHeaders(r, m.View)
+
 	// AMQP's properties cannot express the QoS of an MQTT publish.
 	if qos, _ := reserved(m.View, kernel.HeaderQoS); len(qos) > 0 {
 		removeHeaders(r, kernel.HeaderQoS, kernel.HeaderDeliveryMode)

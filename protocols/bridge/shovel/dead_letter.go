@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 )
 
 const (
@@ -191,7 +192,7 @@ func (t *shovelTask) storeAtSource(ctx context.Context, letter *Message) error {
 
 	for i := range r.Headers {
 		if h := &r.Headers[i]; h.Key == kernel.HeaderTable { // CC could route it back to the source
-			h.Value = amqpmessage.WithoutCC(h.Value)
+			h.Value = binaryheader.Edit(h.Value, amqpmessage.WithoutCC)
 		}
 	}
 

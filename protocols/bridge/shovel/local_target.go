@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -124,7 +125,7 @@ func (t *localTarget) toExchange(m *Message, token uint64, keepKey bool) error {
 	}
 
 	opt := kernel.PublishOptions{Mandatory: true}
-	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
+	if table, ok := binaryheader.Read(nil, m.View, kernel.HeaderTable); ok {
 		opt.Fields = fieldtable.FieldsOf(table)
 	}
 	matched, err := t.publisher.ToExchange(m.Exchange, m.Key, &t.record, opt, token)
@@ -227,7 +228,7 @@ func (t *localTarget) reserveBehindExchange(ctx context.Context, m *Message) err
 	copyRecord(&t.record, m.View)
 	setAddress(&t.record, m.Exchange, m.Key, m.address().ownKey)
 	msg := routing.Message{Key: m.Key, Record: &t.record}
-	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
+	if table, ok := binaryheader.Read(nil, m.View, kernel.HeaderTable); ok {
 		msg.Fields = fieldtable.FieldsOf(table)
 	}
 

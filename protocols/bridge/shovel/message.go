@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -263,7 +264,7 @@ func setText(r *kernel.Record, name, value string) {
 	addHeader(r, name, []byte(value))
 	for i := range r.Headers {
 		if h := &r.Headers[i]; h.Key == kernel.HeaderTable {
-			h.Value = fieldtable.WithText(h.Value, name, value)
+			h.Value = binaryheader.Edit(h.Value, func(table []byte) []byte { return fieldtable.WithText(table, name, value) })
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -141,7 +142,7 @@ func lastDeath(v *kernel.View) (kernel.Death, bool) {
 		value, _ = v.Header(kernel.HeaderUser + kernel.HeaderDeath)
 	}
 	deaths := kernel.ReadDeaths(value)
-	if table, ok := reserved(v, kernel.HeaderTable); ok && len(deaths) == 0 {
+	if table, ok := binaryheader.Read(nil, v, kernel.HeaderTable); ok && len(deaths) == 0 {
 		deaths = amqpmessage.Deaths(table)
 	}
 	if len(deaths) == 0 {

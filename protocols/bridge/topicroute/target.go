@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
@@ -110,7 +111,7 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 		case name == kernel.HeaderExpiresAt:
 			value = shovel.RestartTTL(v, value)
 		case name == kernel.HeaderTable:
-			opt.Fields = fieldtable.FieldsOf(value)
+			opt.Fields = fieldtable.FieldsOf(binaryheader.Decode(nil, value))
 		case name == headerRouted:
 			if string(value) == r.Name {
 				return "", opt, errors.New("the record has passed this route before")
