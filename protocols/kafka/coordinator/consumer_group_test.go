@@ -348,7 +348,7 @@ func TestMembersThatKeepTheirAssignmentEnterTheGroupEpochWithoutASave(t *testing
 			beat(members[len(members)-1])
 		}
 		stored := func() (value []byte) {
-			value, _ = r.store.Load(t.Context(), r.store.epoch, r.key)
+			value, _ = r.store.Load(r.t.Context(), r.store.epoch, r.key)
 			return value
 		}
 		for range 8 {

@@ -92,6 +92,38 @@ public class ClientChecks {
         groupRebalancesAndResumes(GroupType.CONSUMER, "group.protocol", "consumer");
     }
 
+    /** The coordinator saves no group for such members, which neither they nor a description may show. */
+    void membersThatKeepTheirPartitionsEnterTheGroupEpoch() throws Exception {
+        set(ConfigResource.Type.GROUP, "consumer.heartbeat.interval.ms", "200");
+        createTopic(2);
+        var members = new ArrayList<Consumer<String, String>>();
+        try {
+            while (members.size() < 4) {
+                members.add(consumer("group.protocol", "consumer"));
+                members.get(members.size() - 1).subscribe(List.of(name));
+                await("all members are in the group epoch", () -> {
+                    members.forEach(member -> member.poll(POLL));
+                    return isStable(members.size());
+                });
+                members.forEach(Consumer::commitSync);
+            }
+        } finally {
+            members.forEach(Consumer::close);
+        }
+    }
+
+    private boolean isStable(int members) throws Exception {
+        ConsumerGroupDescription group;
+        try {
+            group = admin.describeConsumerGroups(List.of(name)).all().get().get(name);
+        } catch (ExecutionException notCreatedYet) {
+            return false;
+        }
+        return group.groupState() == GroupState.STABLE
+            && group.members().size() == members
+            && group.members().stream().allMatch(member -> member.memberEpoch().equals(group.groupEpoch()));
+    }
+
     private void groupRebalancesAndResumes(GroupType type, String... settings) throws Exception {
         createTopic(4);
         try (var one = consumer(settings)) {
