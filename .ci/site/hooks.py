@@ -8,6 +8,9 @@ log = logging.getLogger("mkdocs.hooks")
 
 LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+)(#[^)]*)?\)")
 
+# A search should find the pages that teach a subject before those that specify it or describe its code.
+SEARCH_WEIGHTS = {"concepts.md": 8, "guides/": 4, "tutorial/": 4, "internals/": 0.2}
+
 
 def on_config(config):
     """Makes the navigation from the headings and links of the index."""
@@ -24,7 +27,11 @@ def on_config(config):
 
 
 def on_page_markdown(markdown, page, config, files):
-    """Points links to directories, and to files outside docs/, at the repository."""
+    """Sets the page's weight in searches, and points links to directories and to files outside docs/ at the repository."""
+    for prefix, weight in SEARCH_WEIGHTS.items():
+        if page.file.src_uri.startswith(prefix):
+            page.meta["search"] = {"boost": weight}
+
     docs = Path(config.docs_dir).resolve()
 
     def rewrite(link):
