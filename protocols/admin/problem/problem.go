@@ -45,7 +45,7 @@ func errorIf(urgent bool) Severity {
 	return Warning
 }
 
-// Kind classifies problems. To add one, add it to kinds and to docs/guides/monitoring.md.
+// Kind classifies problems. To add one, add it to kinds and to docs/reference/problems.md.
 type Kind string
 
 // The kinds of problem.
