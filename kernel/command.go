@@ -33,7 +33,7 @@ func Command(tenant string, words []string, arguments ...string) string {
 			line = append(line, word)
 		}
 	}
-	if tenant != "" && tenant != DefaultTenant {
+	if tenant != "" { // also the default one, because the operator's profile may select another
 		flags = append(flags, "--tenant="+tenant)
 	}
 

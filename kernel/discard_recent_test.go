@@ -60,9 +60,9 @@ func TestEveryLoggedReasonHasAdvice(t *testing.T) {
 
 func TestCommandQuotesWhatClientsChose(t *testing.T) {
 	for _, tt := range []struct{ tenant, name, want string }{
-		{"/", "home/kitchen", "trivium binding create amq.topic home/kitchen --key=home/kitchen"},
+		{"/", "home/kitchen", "trivium binding create amq.topic home/kitchen --key=home/kitchen --tenant=/"},
 		{"shop", "a'; rm x", `trivium binding create amq.topic 'a'\''; rm x' '--key=a'\''; rm x' --tenant=shop`},
-		{"/", "--url=http://x", "trivium binding create --key=--url=http://x -- amq.topic --url=http://x"},
+		{"/", "--url=http://x", "trivium binding create --key=--url=http://x --tenant=/ -- amq.topic --url=http://x"},
 	} {
 		if got := Command(tt.tenant, []string{"binding", "create", "--key=" + tt.name}, ExchangeTopic, tt.name); got != tt.want {
 			t.Errorf("command for %q: got %s, want %s", tt.name, got, tt.want)

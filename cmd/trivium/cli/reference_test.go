@@ -48,7 +48,7 @@ Tables round sizes, rates and durations; -o json has the exact values and the fi
 
 A change says what it did on standard error.
 At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
-A command that Trivium suggests quotes its names for sh, bash, zsh and fish 3.4 or later.
+A command that Trivium suggests names its tenant, and quotes its names for sh, bash, zsh and fish 3.4 or later.
 Tab completes only names that need no quotes: letters, digits and _ . / and, after the first character, also : @ + and -.
 To let Tab complete names, see ` + "`trivium completion --help`" + `.
 `

@@ -47,7 +47,7 @@ func TestRestoredCopyLeavesTheRemoteQueueOfAShovelAlone(t *testing.T) {
 	dir := t.TempDir()
 	expectOutput(t, 0, []string{
 		"restore", "--from", backupOf(t, production.HTTP), "--data", dir,
-	}, "trivium shovel start pull")
+	}, "trivium shovel start pull --tenant=/")
 
 	drill := harness.Start(t, "--data", dir)
 	wait.Contains(t, "the local shovel runs", "running", func() string { return shovel(drill, "describe", "local") })

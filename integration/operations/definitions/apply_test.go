@@ -142,7 +142,7 @@ func TestShovelsOwnQueueIsNoPartOfAFile(t *testing.T) {
 	n.run(0, "diff "+pruneAll, edited)
 	n.trivium("shovel stop copy")
 	publish(t, n.channel("/"), "amq.topic", "new", 2)
-	n.run(1, "diff "+pruneAll, empty, "`trivium shovel delete copy`")
+	n.run(1, "diff "+pruneAll, empty, "`trivium shovel delete copy --tenant=/`")
 	n.run(1, "apply --yes "+pruneAll, empty, "spared: shovel 'copy' in tenant '/': it can have a backlog")
 	n.trivium("shovel delete copy", "discarding 2 messages")
 	n.run(0, "diff "+pruneAll, empty)
@@ -174,8 +174,8 @@ parameters:
 	publish(t, n.channel("/"), "", "unlisted", 3)
 
 	out := n.run(1, "apply --yes "+pruneAll, "queues: [{name: kept, vhost: /}]",
-		"`trivium user delete operator`", "`trivium role delete everywhere`", "`trivium shovel delete behind`", "spared: 4)",
-		"delete user 'gone'", "delete role 'local'", "`trivium shovel delete idle`",
+		"`trivium user delete operator`", "`trivium role delete everywhere`", "`trivium shovel delete behind --tenant=/`", "spared: 4)",
+		"delete user 'gone'", "delete role 'local'", "`trivium shovel delete idle --tenant=/`",
 		"delete binding 'amq.fanout", "delete permission 'shared' in tenant '/'",
 		"spared: queue 'unlisted'", "spared: topic 'history'", "spared: binding 'amq.direct", "spared: permission 'guest'",
 		"spared: user 'visitor': the node's configuration", "spared: user 'shared': it has rights in tenant 'other'",

@@ -69,7 +69,7 @@ routes: [{vhost: /, name: old, topic: commands, template: key, exchange: amq.fan
 	renamed := strings.ReplaceAll(file, "old", "new")
 
 	n.run(1, "apply --yes --prune roles,routes", renamed,
-		"applied", "'pump1'", "`trivium role delete old`", "the same source as route 'new'", "`trivium route delete old`")
+		"applied", "'pump1'", "`trivium role delete old`", "the same source as route 'new'", "`trivium route delete old --tenant=/`")
 
 	n.trivium("route delete old")
 	n.run(0, "apply --yes "+pruneAll, renamed, "delete user 'pump1'", "delete role 'old'")

@@ -98,7 +98,7 @@ func TestBacklogAtAnotherMQTTBrokerIsUnknown(t *testing.T) {
 			n.run(0, "apply --yes", fmt.Sprintf(mqttShovelFile, n.MQTT, version))
 			wait.For(t, "a running shovel", func() bool { return strings.Contains(shovels(), `"state":"running"`) })
 
-			n.run(1, "apply --yes --prune shovels", "vhosts: [{name: /}]", "`trivium shovel delete s`")
+			n.run(1, "apply --yes --prune shovels", "vhosts: [{name: /}]", "`trivium shovel delete s --tenant=/`")
 
 			if got := shovels(); !strings.Contains(got, `"lag":null`) {
 				t.Errorf("idle shovel: got %s, want an unknown lag", got)
