@@ -139,11 +139,13 @@ func (r *Reader) Buffered() int { return r.w - r.r }
 // Size returns the size of the buffer in bytes.
 func (r *Reader) Size() int { return len(r.buf) }
 
-// Peek is Take, but leaves the packet in the buffer.
+// Peek is Take, but leaves the packet in the buffer. If the packet is incomplete, the next Fill does not ask Memory for a
+// buffer of its size, because the caller may not take the packet for a long time.
 func (r *Reader) Peek() (first byte, body []byte, ok bool, err error) {
 	start := r.r
 	first, body, ok, err = r.Take()
 	r.r = start
+	r.need = 0
 	return first, body, ok, err
 }
 

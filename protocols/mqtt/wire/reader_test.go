@@ -90,3 +90,20 @@ func TestReaderBounds(t *testing.T) {
 		}
 	}
 }
+
+func TestPeekDoesNotSizeTheBufferForALargePacket(t *testing.T) {
+	const size = 1 << 20
+	packet := append(AppendVarint([]byte{Publish << 4}, size), make([]byte, size)...)
+	r := NewReader(bytes.NewReader(packet), len(packet))
+
+	var err error
+	for err == nil {
+		if _, _, _, err = r.Peek(); err == nil {
+			_, err = r.Fill()
+		}
+	}
+
+	if !errors.Is(err, ErrBufferFull) || r.Oversized() {
+		t.Errorf("got the error %v and a buffer of %d bytes, want a full buffer of at most %d", err, r.Size(), readerLarge)
+	}
+}
