@@ -86,6 +86,9 @@ func isOn(cmd *cobra.Command, flag string) bool {
 	return on
 }
 
+// untilExpiry follows the count of a loss at another broker.
+const untilExpiry = " at the other broker until the shovel's queue there expires"
+
 // runChange calls run for a command in changes. It asks first if run would discard messages, and then says what it did.
 func (a *app) runChange(cmd *cobra.Command, c *client, args []string, run func(*client, []string) error) error {
 	declared := changes[commandPath(cmd)]
@@ -111,6 +114,8 @@ func (a *app) runChange(cmd *cobra.Command, c *client, args []string, run func(*
 			discarded = ", leaving an unknown backlog at the other broker"
 		case err != nil && isShovel:
 			discarded = ", discarding an unknown number of messages"
+		case err == nil && l.remote:
+			discarded = ", leaving " + l.String() + untilExpiry
 		case err == nil && (l != loss{} || alwaysCounts):
 			discarded = ", discarding " + l.String()
 		}
@@ -140,6 +145,9 @@ func (a *app) confirmLoss(c *client, cmd *cobra.Command, declared change, name s
 	}
 	if err != nil {
 		return a.confirm(fmt.Sprintf("%s may discard messages, which could not be counted: %v. Continue?", subject, err))
+	}
+	if l.remote {
+		return a.confirm(fmt.Sprintf("%s leaves %s%s. Continue?", subject, l, untilExpiry))
 	}
 	return a.confirm(fmt.Sprintf("%s discards %s. Continue?", subject, l))
 }

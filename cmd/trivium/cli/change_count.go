@@ -23,6 +23,9 @@ var (
 type loss struct {
 	messages, history int64
 	scheduled         bool // scheduled messages may be discarded too, which a node counts only by tenant
+
+	// remote says that the messages are in a queue at another broker, where they stay until that queue expires.
+	remote bool
 }
 
 func (l loss) String() string {
@@ -100,7 +103,7 @@ func countShovel(c *client, at api.ObjectPath) (loss, error) {
 	case *backlog < 0:
 		return loss{}, errNoCount
 	default:
-		return loss{messages: *backlog}, nil
+		return loss{messages: *backlog, remote: *backlog > 0 && s.Collected == nil}, nil
 	}
 }
 

@@ -69,6 +69,7 @@ type status struct {
 	DeadLettered               int    `json:"dead_lettered"`
 	DeadLetterQueue            string `json:"dead_letter_queue"`
 	Lag                        *int
+	TargetFull                 bool `json:"target_full"`
 }
 
 func (s status) idle() bool { return s.State == "running" && s.Lag != nil && *s.Lag == 0 }

@@ -65,3 +65,18 @@ func TestCountsOfAnIdleShovelSurviveACrash(t *testing.T) {
 		t.Errorf("forwarded after a crash: got %d, want %d", got.Forwarded, messages)
 	}
 }
+
+func TestStatusSaysWhileTheTargetIsAtItsLengthLimit(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	from := c.queue(nil)
+	to, open := a.fullQueue(c)
+	c.publish("", from, "1")
+
+	name := a.shovel(object{"src-queue": from, "dest-queue": to})
+
+	a.await(name, "a full target", func(s status) bool { return s.State == "blocked" && s.TargetFull })
+	open()
+	a.await(name, "a target with room", func(s status) bool { return s.Forwarded == 1 && !s.TargetFull })
+}

@@ -29,8 +29,13 @@ func TestDeletedShovelUnbindsItsRemoteQueueAndKeepsABacklog(t *testing.T) {
 		wait.Equal(t, "bindings of the running shovel", 1, func() int { return len(bindings()) })
 		queue := bindings()[0].Destination
 		c.publish(from, "", backlog...)
+		a.await(name, "the backlog", func(s status) bool { return s.Lag != nil && *s.Lag == len(backlog) })
 
-		a.Must(t, "DELETE", statusPath(name), nil)
+		said := "discarding 0 messages"
+		if backlog != nil {
+			said = "leaving 5 messages at the other broker"
+		}
+		trivium(t, shared, 0, said, "shovel", "delete", name)
 
 		wait.Equal(t, "bindings of the deleted shovel", 0, func() int { return len(bindings()) })
 		if backlog != nil {
