@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
@@ -340,17 +341,46 @@ func mqttLogin(i int) []byte {
 	return connect.Append(nil)
 }
 
-func floodHTTP(t *testing.T) {
+func startHTTPFlood(t *testing.T) *flood {
 	f := startFlood(t)
 	f.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"administrator"}`)
 	f.at.API().Must(t, "PUT", "users/0", `{"password":"pw","tags":""}`)
+	return f
+}
+
+// floodPath returns the path of an operation on the object "0" in the tenant "noisy".
+func floodPath(op *api.Declaration) string {
+	path := routeVariable.ReplaceAllString(strings.ReplaceAll(op.Paths()[0], "{vhost}", "noisy"), "0")
+	if !strings.HasPrefix(path, "/") {
+		return "/api/" + path
+	}
+	return path
+}
+
+// floodHTTP reads no response, so it would not notice if the node refused all its bodies before decoding them.
+func TestFloodHasABodyOfEachListThatTheNodeDecodes(t *testing.T) {
+	slow.Skip(t)
+	noisy := startHTTPFlood(t).at.API().As("noisy", "pw")
 
 	for _, op := range api.Declarations() {
-		path := routeVariable.ReplaceAllString(strings.ReplaceAll(op.Paths()[0], "{vhost}", "noisy"), "0")
-		if !strings.HasPrefix(path, "/") {
-			path = "/api/" + path
-		}
+		for list, input := range longLists(op, true) {
+			if !input.isSmallestBody {
+				continue
+			}
 
+			status, response := noisy.Call(t, op.Method(), floodPath(op), input.body)
+			if status == http.StatusRequestEntityTooLarge {
+				t.Errorf("%s with %s: got %d %s, want the body to be decoded", op.Route, list, status, response)
+			}
+		}
+	}
+}
+
+func floodHTTP(t *testing.T) {
+	f := startHTTPFlood(t)
+
+	for _, op := range api.Declarations() {
+		path := floodPath(op)
 		for _, names := range []string{"repeated", "distinct"} {
 			for list, target := range longLists(op, names == "distinct") {
 				t.Run(strings.Join([]string{op.Route, list, names}, " "), func(t *testing.T) {
@@ -367,7 +397,10 @@ func floodHTTP(t *testing.T) {
 }
 
 // httpInput is the part of an HTTP request that holds a list.
-type httpInput struct{ query, body string }
+type httpInput struct {
+	query, body    string
+	isSmallestBody bool // of its list
+}
 
 // longLists returns an input for each list that an operation takes, in which that list fills the size limit.
 func longLists(op *api.Declaration, distinct bool) map[string]httpInput {
@@ -392,8 +425,12 @@ func longLists(op *api.Declaration, distinct bool) map[string]httpInput {
 
 	// The node refuses a body with too many values before it decodes them, so smaller bodies are tried too.
 	addBodies := func(field, element string, limit int) {
-		for size := limit; size >= min(limit, 512<<10); size /= 4 {
-			inputs[fmt.Sprint(field, " ", size)] = httpInput{body: fmt.Sprintf(`{%q:[%s]}`, field, repeat(element, ",", size))}
+		least := min(limit, 512<<10)
+		for size := limit; size >= least; size /= 4 {
+			inputs[fmt.Sprint(field, " ", size)] = httpInput{
+				body:           fmt.Sprintf(`{%q:[%s]}`, field, repeat(element, ",", size)),
+				isSmallestBody: size/4 < least,
+			}
 		}
 	}
 
