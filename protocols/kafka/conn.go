@@ -121,7 +121,7 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	c.tap.Init(s.node.monitor.Tracer())
 	c.memory.conn = c
 	c.responses.init(c)
-	c.frames = frameReader{src: nc, bodies: &c.memory, allocate: c.memory.allocate}
+	c.frames = frameReader{src: nc, bodies: &c.memory, retain: c.memory.retain, allocate: c.memory.allocate}
 	stop := context.AfterFunc(drain, func() { _ = nc.SetReadDeadline(time.Unix(1, 0)) }) // wakes the reader
 	defer stop()
 	abort := context.AfterFunc(ctx, func() { _ = nc.Close() }) // wakes reader and writer
@@ -153,6 +153,7 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	}
 	<-written
 	c.responses.close()
+	c.memory.close()
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}

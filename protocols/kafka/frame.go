@@ -38,7 +38,9 @@ var errFrame = errors.New("kafka: malformed request")
 // until the next call.
 type frameReader struct {
 	src, bodies io.Reader // the same stream; bodies is used within a frame
-	// allocate waits until a buffer of n bytes, more than maxRetainedBuffer, may be used for a frame.
+	// retain reports whether buf may grow to n bytes, which the reader then keeps until the connection ends.
+	retain func(n int) bool
+	// allocate waits until a buffer of n bytes, which is not retained, may be used for one frame of size bytes.
 	allocate func(size, n int) error
 	size     [4]byte
 	buf      []byte
@@ -65,17 +67,24 @@ func (f *frameReader) body(size int) ([]byte, error) {
 	buf := f.buf[:0]
 	if cap(buf) == 0 {
 		buf = make([]byte, 0, min(size, firstChunk))
+		f.buf = buf
 	}
 
+	isRetained := true
 	for len(buf) < size {
 		at, end := len(buf), min(size, max(cap(buf), 2*len(buf)))
-		if end > maxRetainedBuffer {
-			if err := f.allocate(size, end); err != nil {
-				return nil, err
-			}
-		}
 		if end > cap(buf) {
+			isRetained = isRetained && end <= maxRetainedBuffer && f.retain(end)
+			if !isRetained {
+				if err := f.allocate(size, end); err != nil {
+					return nil, err
+				}
+			}
+
 			buf = append(make([]byte, 0, end), buf...)
+			if isRetained {
+				f.buf = buf
+			}
 		}
 
 		n, err := io.ReadFull(f.bodies, buf[at:end])
@@ -83,10 +92,6 @@ func (f *frameReader) body(size int) ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("request of %d bytes truncated at %d: %w", size, len(buf), err)
 		}
-	}
-
-	if cap(buf) <= maxRetainedBuffer { // a larger buffer is charged only until its request has been handled
-		f.buf = buf
 	}
 	return buf, nil
 }

@@ -293,7 +293,8 @@ func TestSASL(t *testing.T) {
 
 // The frame buffer grows with the bytes received, not with the claimed size.
 func TestFrameBufferGrowsIncrementally(t *testing.T) {
-	r := frameReader{bodies: bytes.NewReader(make([]byte, 100_000))}
+	always := func(int) bool { return true }
+	r := frameReader{bodies: bytes.NewReader(make([]byte, 100_000)), retain: always}
 	if _, err := r.body(maxFrame); err == nil {
 		t.Fatal("a cut frame was read")
 	}
@@ -302,7 +303,7 @@ func TestFrameBufferGrowsIncrementally(t *testing.T) {
 	for i := range body {
 		body[i] = byte(i)
 	}
-	r = frameReader{bodies: bytes.NewReader(body)}
+	r = frameReader{bodies: bytes.NewReader(body), retain: always}
 	got, err := r.body(len(body))
 
 	if err != nil || !bytes.Equal(got, body) || cap(got) > len(body) {
@@ -312,6 +313,26 @@ func TestFrameBufferGrowsIncrementally(t *testing.T) {
 	r = frameReader{bodies: bytes.NewReader(nil)}
 	if _, err := r.body(maxFrame); err == nil || cap(r.buf) > firstChunk {
 		t.Errorf("error %v; %d bytes kept for a claim", err, cap(r.buf))
+	}
+}
+
+func TestFrameBeyondTheRetainedBufferNeedsAReservation(t *testing.T) {
+	const size, granted = 300_000, 2 * firstChunk
+	reserved := 0
+	r := frameReader{
+		bodies: bytes.NewReader(make([]byte, size)),
+		retain: func(n int) bool { return n <= granted },
+		allocate: func(_, n int) error {
+			reserved = n
+			return nil
+		},
+	}
+
+	got, err := r.body(size)
+
+	if err != nil || len(got) != size || reserved != size || cap(r.buf) != granted {
+		t.Errorf("got %d bytes, error %v, %d reserved and %d retained; want %d read and reserved, and %d retained",
+			len(got), err, reserved, cap(r.buf), size, granted)
 	}
 }
 

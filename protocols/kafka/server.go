@@ -73,8 +73,8 @@ type Config struct {
 	// MaxFetchBytes caps the size of a Fetch response; 0 is 8 MiB. The first batch is
 	// returned even if it is larger.
 	MaxFetchBytes int
-	// RequestMemory limits a tenant's buffered requests above 1 MiB; 0 is 256
-	// MiB. One request may exceed it.
+	// RequestMemory limits a tenant's buffered requests that exceed the buffers of their connections; 0 is 256 MiB.
+	// One request may exceed it.
 	RequestMemory int64
 	// ResponseMemory limits a tenant's large responses that wait to be written; 0 is 64 MiB. See responseMemory.
 	ResponseMemory int64
@@ -150,7 +150,7 @@ type Server struct {
 	shareMembers    shareMembers
 	regexes         regexCache
 	fetchSessions   fetchSessions
-	requests        *account.Input // for requests above maxRetainedBuffer
+	requests        *account.Input // for requests above firstChunk
 	responses       account.Pool   // for large responses that wait to be written
 	decoded         *decodingMemory
 	fetches         *semaphore.Weighted // bytes of buffered Fetch responses

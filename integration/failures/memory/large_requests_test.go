@@ -121,6 +121,17 @@ func TestLargeRequestsWithUnreadResponsesKeepToTheMemoryLimit(t *testing.T) {
 	t.Run("HTTP", floodHTTP)
 }
 
+func TestUnfinishedKafkaRequestsOfManyConnectionsKeepToTheMemoryLimit(t *testing.T) {
+	slow.Skip(t)
+	const size = 1 << 20
+	f := startFlood(t)
+	unfinished := slices.Concat(kafkaLogin(0), binary.BigEndian.AppendUint32(nil, size), make([]byte, size-1))
+
+	f.send(t, f.at.Kafka, 300, func(int) []byte { return unfinished }, nil)
+
+	f.awaitRelease("unfinished requests")
+}
+
 func kafkaFrames(requests ...kmsg.Request) (b []byte) {
 	for _, req := range requests {
 		b = append(b, kmsg.NewRequestFormatter().AppendRequest(nil, req, 1)...)
