@@ -66,7 +66,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 9
+const nodeFileFormat = 10
 
 const (
 	NodeFileName = "node.json"
