@@ -2,6 +2,8 @@ package log
 
 import (
 	"fmt"
+	"math"
+	"slices"
 
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/segment"
@@ -218,18 +220,24 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 // RetainedOffset returns the highest batch boundary after which the partition holds at least keep bytes. If there is
 // none from Start on, it returns an offset below Start, which may be negative. keep must be positive.
 func (p *Partition) RetainedOffset(keep int64) (int64, error) {
+	return p.RetainedOffsetBelow(math.MaxInt64, keep)
+}
+
+// RetainedOffsetBelow is like RetainedOffset, but counts only the batches that lie entirely below end. It measures them,
+// and counts nothing of an evicted run that extends beyond end.
+func (p *Partition) RetainedOffsetBelow(end, keep int64) (int64, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
-		base, err := w.batchExceeding(keep - 1)
+		base, err := w.batchExceeding(end, keep-1)
 		if err == nil || !stale(err) || try == maxTries {
 			return base, p.log.readerError(err)
 		}
 	}
 }
 
-// batchExceeding adds up the sizes of the batches from the newest to the oldest. It returns the base offset of the
-// batch at which the sum exceeds size, or -1 if the sum never does.
-func (w *walker) batchExceeding(size int64) (base int64, err error) {
+// batchExceeding adds up the sizes of the batches below end, from the newest to the oldest. It returns the base offset of
+// the batch at which the sum exceeds size, or -1 if the sum never does.
+func (w *walker) batchExceeding(end, size int64) (base int64, err error) {
 	if w.dropped {
 		return 0, ErrDropped
 	}
@@ -237,6 +245,10 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 	var total int64
 	for i := len(w.head) - 1; i >= 0; i-- {
 		r := &w.head[i]
+		if r.last() >= end {
+			continue
+		}
+
 		total += int64(r.length)
 		if total > size {
 			return r.base, nil
@@ -246,9 +258,21 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 	for runs := w.runs; len(runs) > 0; {
 		last := len(runs) - 1
 		r := &runs[last]
+		if r.span != nil && r.Base < end && end < r.End {
+			members, err := expand(runs[last:], 0)
+			if err != nil {
+				return 0, err
+			}
+			runs = slices.Concat(runs[:last], members)
+			continue
+		}
+
+		bytes, err := w.bytesBelow(r, end)
 		switch {
-		case total+r.Bytes <= size:
-			total += r.Bytes
+		case err != nil:
+			return 0, err
+		case total+bytes <= size:
+			total += bytes
 			runs = runs[:last]
 		case r.span != nil:
 			if runs, err = expand(runs[last:], 0); err != nil {
@@ -257,10 +281,26 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 		case r.seg.evicted.Load():
 			return r.Base, nil // not worth a read from the object store
 		default:
-			return w.batchExceedingIn(r, total+r.Bytes-size)
+			return w.batchExceedingIn(r, total+bytes-size)
 		}
 	}
 	return -1, nil
+}
+
+// bytesBelow returns the size of a run's batches that lie entirely below end. If end lies inside r, r must not be a span,
+// and the result is 0 if r is evicted.
+func (w *walker) bytesBelow(r *run, end int64) (n int64, err error) {
+	if r.End <= end {
+		return r.Bytes, nil
+	}
+	if r.Base >= end || r.seg.evicted.Load() {
+		return 0, nil
+	}
+
+	for err = w.seek(r.Base); err == nil && !w.done && w.entry.Last() < end; err = w.next() {
+		n += int64(w.entry.Length)
+	}
+	return n, err
 }
 
 // batchExceedingIn adds up the sizes of a run's batches from the oldest on, and returns the base offset of the batch at

@@ -34,6 +34,14 @@ func TestTimeAndRetainedOffset(t *testing.T) {
 		}
 	}
 
+	for _, c := range []struct{ end, keep, offset int64 }{
+		{30, 1, 27}, {29, 1, 24}, {18, one + 1, 12}, {15, 1, 12}, {14, 1, 9}, {7, one + 1, 0}, {7, 2*one + 1, -1}, {0, 1, -1},
+	} {
+		if off, err := p.RetainedOffsetBelow(c.end, c.keep); err != nil || off != c.offset {
+			t.Errorf("RetainedOffsetBelow(%d, %d) = %d, %v; want %d", c.end, c.keep, off, err, c.offset)
+		}
+	}
+
 	p.Trim(20)
 	if off, ts, err := p.TimeOffset(0); err != nil || off != 20 || ts != 602 {
 		t.Errorf("TimeOffset(0) after Trim = %d, %d, %v; want 20, 602", off, ts, err)

@@ -139,6 +139,9 @@ func TestSearchesInOldRunsAreExact(t *testing.T) {
 		if offset, err := p.RetainedOffset((segments - i) * size); offset != 2*i || err != nil {
 			t.Fatalf("RetainedOffset of %d batches = %d, %v; want %d", segments-i, offset, err, 2*i)
 		}
+		if offset, err := p.RetainedOffsetBelow(2*i+1, 2*size); offset != max(2*i-4, -1) || err != nil {
+			t.Fatalf("RetainedOffsetBelow(%d) of 2 batches = %d, %v; want %d", 2*i+1, offset, err, max(2*i-4, -1))
+		}
 
 		appended, err := p.AppendTime(2 * i)
 		check(t, err)

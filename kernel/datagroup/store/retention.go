@@ -409,19 +409,20 @@ func (p *partition) beyondSize(keep, owned int64) int64 {
 	last := &p.trim.size
 	step := min(keep/stepsPerLimit, maxSizeStep)
 	slack := step / sizeSearchesPerStep
-	if owned < p.Log.End() { // unsettled records do not count
-		keep += p.Log.BytesFrom(owned)
-	}
 
+	// Unsettled records do not count. Their size is an estimate, which only decides whether to search again.
 	excess := p.Log.Appended() - keep
+	if owned < p.Log.End() {
+		excess -= p.Log.BytesFrom(owned)
+	}
 	if last.done && last.excess <= excess && excess <= last.excess+slack {
 		return last.offset
 	}
 
 	start := p.Log.Start()
-	at, err := p.Log.RetainedOffset(keep + step - slack)
+	at, err := p.Log.RetainedOffsetBelow(owned, keep+step-slack)
 	if err == nil && (at >= start || last.offset > start || last.lowered) {
-		at, err = p.Log.RetainedOffset(keep)
+		at, err = p.Log.RetainedOffsetBelow(owned, keep)
 	}
 	if err != nil {
 		return start // unreadable records are deleted by age instead

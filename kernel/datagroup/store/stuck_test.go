@@ -230,6 +230,23 @@ func TestSizeRetentionCountsOnlySettledRecords(t *testing.T) {
 	}
 }
 
+func TestLargeBacklogDoesNotShortenTheSizeRetention(t *testing.T) {
+	q := newStuckQueue(t, kernel.Retention{Bytes: 250_000})
+	publishRecords(t, q.g, q.g.Targets(q.part), 0, 100, func(n uint64) *kernel.Record { return incompressible(n, 100) })
+	q.fill(104, 200_000) // in the same run as the small records
+	c := q.consume(q.owner, func(offset int64) bool { return offset >= 100 })
+
+	q.awaitRounds()
+	partition := q.g.partition(q.part).Log
+	if got := partition.Start(); got != 0 {
+		t.Fatalf("start with settled records within the retention = %d, want 0", got)
+	}
+
+	q.fill(108, 200_000)
+	c.Settle(kernel.Accept, 0, 100, 103)
+	wait.AtLeast(t, "the start after the large records were settled", 1, partition.Start)
+}
+
 func TestRewriteKeepsDeadLettersThatAreNotStoredYet(t *testing.T) {
 	letters := &cemetery{refuse: 1 << 30}
 	q := newStuckQueue(t, kernel.RetainUsed, func(n *node) { n.onDeadLetters = letters.onDeadLetters })
