@@ -90,7 +90,8 @@ func (p *partition) expire(below int64) {
 // record stays, because some Kafka clients start again from the beginning when a log ends in an empty batch.
 func (p *partition) removableEnd() int64 {
 	end := min(p.historyEnd(), p.Log.End()-1)
-	if p.trim.retention.Delete {
+	hasGroups := len(p.topic.state.shares) > 0 // without a group nothing is settled, and only the age deletes records
+	if p.trim.retention.Delete && hasGroups {
 		return end
 	}
 	return min(end, p.stuck.expired)

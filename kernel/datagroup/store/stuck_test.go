@@ -194,6 +194,19 @@ func TestTopicWithoutOwnerWaitsForAllGroups(t *testing.T) {
 	q.awaitStored(7, 99)
 }
 
+func TestTopicWithoutGroupsCountsInFullForTheQuota(t *testing.T) {
+	n, g := openWithSmallSegments(t)
+	defer n.close(g)
+	parts, err := g.CreatePartitions(soon(t), topicN(1), []PartitionSpec{{Retention: kernel.RetainMillis(0)}}, 1)
+	must(t, err)
+	publishRecords(t, g, g.Targets(parts[0]), 0, 100, func(n uint64) *kernel.Record { return incompressible(n, 1000) })
+
+	stored, _ := g.StoredBytes([][]kernel.TopicID{{topicN(1)}})
+	if want := (StoredBytes{Kept: g.partition(parts[0]).Log.Bytes()}); len(stored) != 1 || stored[0] != want {
+		t.Errorf("stored bytes = %+v, want %+v", stored, want)
+	}
+}
+
 func TestQueueThatIsBehindIsNotRewritten(t *testing.T) {
 	q := newStuckQueue(t, kernel.RetainUsed)
 	q.fill(100, 1000)
