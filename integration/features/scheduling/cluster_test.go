@@ -11,6 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // The messages are due over 20 s. The leader is killed twice while they move between levels and into the queue.
@@ -87,4 +89,47 @@ func TestDiscardingWorksThroughAFollower(t *testing.T) {
 	dial(t, cluster.Nodes[2].Addresses).schedule("", queue, "new", due)
 	expect(t, c.consume(queue), "new", due)
 	wait.Equal(t, "waiting messages", 0, waiting(t, at))
+}
+
+// The queues are in several data groups, so that some are not in the group of the delay topic, which has the packet IDs.
+func TestQoS2PublishThatIsRepeatedAfterItsTimeIsStoredOnce(t *testing.T) {
+	slow.Skip(t)
+	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+	node := cluster.Nodes[0]
+	c := dial(t, node.Addresses)
+	queues := make([]string, 6)
+	for i := range queues {
+		queues[i] = c.quorumQueue()
+	}
+
+	req := connectRequest(wire.V5, "guest")
+	req.Clean = false
+	req.SessionExpiry = 3600
+	due := after(2 * time.Second)
+	publish := func(dup bool) {
+		device := wiretest.Open(t, node.MQTT, req)
+		for i, queue := range queues {
+			sendFrame(device, wire.Frame{
+				Topic:      []byte(queue),
+				QoS:        2,
+				ID:         uint16(i + 1),
+				Dup:        dup,
+				Properties: wire.AppendUser(nil, deliveryTime, millis(due)),
+			})
+			device.Want(wire.Pubrec)
+		}
+	}
+
+	publish(false)
+	node.Kill()
+	harness.Must(t, node.Run())
+	harness.Must(t, cluster.WaitHealthy(2*time.Minute))
+	time.Sleep(time.Until(due))
+	publish(true)
+
+	wait.Equal(t, "waiting messages", 0, waiting(t, node.Addresses))
+	c = dial(t, node.Addresses)
+	for _, queue := range queues {
+		wait.Equal(t, "messages in "+queue, 1, func() int { return c.ready(queue) })
+	}
 }

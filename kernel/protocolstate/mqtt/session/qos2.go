@@ -314,6 +314,9 @@ func (inbound *inboundID) Key(location kernel.Location, inbox bool) (key kernel.
 // Repeat implements publish.QoS2.
 func (inbound *inboundID) Repeat() bool { return inbound.isResend }
 
+// Durable implements publish.QoS2.
+func (inbound *inboundID) Durable() bool { return inbound.session.durable }
+
 // finish records the outcome of a publish. It returns the waiting duplicates and the error for
 // the client.
 func (inbound *inboundID) finish(err error) ([]uint64, error) {
