@@ -23,6 +23,14 @@ var (
 	seeds     = flag.Uint64("seeds", 50, "number of sequences")
 )
 
+// The peer is RabbitMQ 4.2.5, whereas Trivium follows 4.3 in the points below. The sequences avoid them, and quorum_test.go
+// checks them.
+//
+//   - After a release, 4.2.5 counts it in x-delivery-count, and Trivium in x-acquired-count. The annotations of a
+//     redelivery are therefore not compared.
+//   - A quorum queue of 4.2.5 has two priorities. Each message has priority 4 or none, which both brokers treat alike.
+//   - 4.2.5 sends neither rabbitmq:active nor the details of a rejection. No queue has a single active consumer or a limit.
+//   - 4.2.5 ignores x-opt-delivery-time, which no message or outcome has.
 func TestSequencesMatchRabbitMQ(t *testing.T) {
 	peer := harness.Addresses{AMQP: *running}
 	if *rabbitMQ != "" {
