@@ -29,10 +29,10 @@ func (r rewriter) report(p *partition, view *stuckView, survey log.Survey) {
 
 	least := max(min(2*r.g.limits.FlushBytes, maxUnreportedHistory), view.retention.Bytes)
 	p.topic.shard.call(func() {
+		p.stuck.examined = max(p.stuck.examined, survey.End)
 		if p.stuck.generation != view.generation {
 			return
 		}
-		p.stuck.examined = max(p.stuck.examined, survey.End)
 
 		floor, _ := p.settledRange()
 		if floor >= end || p.Log.Bytes() < least {

@@ -59,9 +59,9 @@ func (s *shard) setRetention(p *partition, r kernel.Retention) {
 	}
 
 	if r != c.retention {
+		c.retention = r
 		p.forgetExpired()
 	}
-	c.retention = r
 	s.floorMoved(p)
 }
 

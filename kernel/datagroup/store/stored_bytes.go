@@ -110,6 +110,7 @@ func (s *shard) trimHistory(p *partition, part float64) {
 	_, owned := s.floors(p)
 	if end > owned {
 		p.expire(end)
+		p.stuck.evicted = max(p.stuck.evicted, end)
 	}
 	s.trim(p, min(end, owned))
 }

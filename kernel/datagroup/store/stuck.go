@@ -20,6 +20,12 @@ type stuckState struct {
 	// expired is an offset below which the retention allows no settled record. It is where a trim would put the start if
 	// nothing were unsettled, as far as that is known. Only the leader maintains it.
 	expired int64
+	// The storage quota omits the records that it estimates to be history or to await the rewriter. The next two offsets
+	// end that estimate. They never decrease, or a tenant could hide large unsettled records among small settled ones
+	// and renew the estimate with rewinds.
+	//
+	// evicted is an offset below which the quota has given up the default replay history.
+	evicted int64
 	// examined is an offset below which the rewriter has found nothing more to remove.
 	examined int64
 	// generation counts the calls of forgetExpired. It tells whether a measurement outside the shard is still valid.
@@ -33,11 +39,14 @@ type stuckState struct {
 // maxRecentStarts is enough for the steps of about a minute.
 const maxRecentStarts = 32
 
-// forgetExpired discards all conclusions about which records are beyond the retention. It is called for each change
-// that may make more records needed: a new retention, a rewind, a new window, a new owner, and a new term.
+// forgetExpired discards the conclusions about which records are beyond the retention. It is called after each change
+// that may make more records needed: a new retention, a rewind, a new window, a new owner, and a new term. Default
+// replay history that the quota has given up stays expired.
 func (p *partition) forgetExpired() {
 	p.stuck.expired = 0
-	p.stuck.examined = 0
+	if p.trim.retention.Evictable {
+		p.stuck.expired = p.stuck.evicted
+	}
 	p.stuck.generation++
 	p.kept.Store(nil)
 }

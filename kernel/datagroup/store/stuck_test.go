@@ -207,6 +207,31 @@ func TestTopicWithoutGroupsCountsInFullForTheQuota(t *testing.T) {
 	}
 }
 
+func TestNewGroupDoesNotHideUnsettledRecordsFromTheQuota(t *testing.T) {
+	q := newStuckQueue(t, kernel.RetainDay)
+	for range 4 { // each large record is followed by many small ones
+		end := uint64(q.g.partition(q.part).Log.End())
+		publishRecords(t, q.g, q.g.Targets(q.part), end, end+1, func(n uint64) *kernel.Record { return incompressible(n, 200_000) })
+		q.fill(end+100, 1)
+	}
+	q.consume(q.owner, oneOf(0, 100, 200, 300))
+
+	topics := []kernel.TopicID{q.topic}
+	kept := func() int64 {
+		stored, _ := q.g.StoredBytes([][]kernel.TopicID{topics})
+		return stored[0].Kept
+	}
+	wait.AtLeast(t, "the kept bytes", 800_000, func() int64 {
+		q.g.TrimHistory(topics, 1)
+		return kept()
+	})
+
+	q.addGroup("reader", false)
+	if got := kept(); got < 800_000 {
+		t.Errorf("kept bytes after a new group = %d, want at least the 800,000 that are unsettled", got)
+	}
+}
+
 func TestQueueThatIsBehindIsNotRewritten(t *testing.T) {
 	q := newStuckQueue(t, kernel.RetainUsed)
 	q.fill(100, 1000)
