@@ -58,7 +58,16 @@ func TestPriorityIndexIsRebuilt(t *testing.T) {
 }
 
 func TestParsePriority(t *testing.T) {
-	for value, want := range map[string]int{"": 0, "7": 7, "255": 255, "256": 0, "-1": 0, "high": 0, "99999999999999999999": 0} {
+	for value, want := range map[string]int{
+		"0":                    0,
+		"7":                    7,
+		"255":                  255,
+		"":                     noPriority,
+		"256":                  noPriority,
+		"-1":                   noPriority,
+		"high":                 noPriority,
+		"99999999999999999999": noPriority,
+	} {
 		if got := parsePriority([]byte(value)); got != want {
 			t.Errorf("parsePriority(%q) = %d, want %d", value, got, want)
 		}

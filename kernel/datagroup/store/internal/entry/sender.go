@@ -53,9 +53,10 @@ func (a *Appends) AppendTo(b []byte) []byte {
 
 		e, ok := o.Err.(*kernel.Error)
 		if !ok {
-			e = &kernel.Error{Code: kernel.CodeOf(o.Err), Detail: o.Err.Error()}
+			e = &kernel.Error{Code: kernel.CodeOf(o.Err), Cause: kernel.CauseOf(o.Err), Detail: o.Err.Error()}
 		}
 		b = codec.AppendUint(b, uint64(e.Code))
+		b = codec.AppendUint(b, uint64(e.Cause))
 		for _, s := range [...]string{e.Object, e.Name, e.Detail} {
 			b = codec.AppendString(b, s)
 		}
@@ -75,7 +76,13 @@ func (d *Decoder) Appends(a *Appends) {
 		var failed bool
 		d.Flags(&o.Unmatched, &failed)
 		if failed {
-			o.Err = &kernel.Error{Code: kernel.Code(d.Uint()), Object: d.String(), Name: d.String(), Detail: d.String()}
+			o.Err = &kernel.Error{
+				Code:   kernel.Code(d.Uint()),
+				Cause:  kernel.Cause(d.Uint()),
+				Object: d.String(),
+				Name:   d.String(),
+				Detail: d.String(),
+			}
 		}
 		a.Outcomes = append(a.Outcomes, o)
 	}
