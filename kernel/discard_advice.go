@@ -6,10 +6,14 @@ import (
 	"strings"
 )
 
+// DeadLetterAdvice says how to give dead letters a target.
+const DeadLetterAdvice = "Create the dead-letter exchange if it is missing, and bind a queue with enough room to it. " +
+	"For the default exchange, create the queue that the dead-letter routing key names."
+
 // discardAdvice says how to stop the discards of each reason whose remedy needs no names.
 var discardAdvice = map[DiscardReason]string{
-	DiscardDeliveryLimit:  "Find out why consumers return these messages, and give the queue a dead-letter exchange to keep them.",
-	DiscardDeadLetter:     "Bind a queue with enough room to the dead-letter exchange, and check that its dead letters do not lead back.",
+	DiscardDeliveryLimit:  "Find out why consumers return these messages, and give the queue a policy with a dead-letter exchange to keep them.",
+	DiscardDeadLetter:     DeadLetterAdvice + " Check that its own dead letters do not lead back.",
 	DiscardRetention:      "Add consumers, or raise the retention of the topic.",
 	DiscardSessionBacklog: "Reconnect the client sooner, or raise backlog.bytes, backlog.messages and backlog.age.",
 	DiscardAbandoned:      "Give the client a persistent session.",
@@ -29,6 +33,10 @@ var discardAdvice = map[DiscardReason]string{
 
 // Advice says how to stop the discards of a reason that is logged, given one of their sources.
 func (r DiscardReason) Advice(from *DiscardSource) string {
+	if advice := AdviceOf(from.Err); advice != "" && (r == DiscardPublishDenied || r == DiscardWill) {
+		return advice
+	}
+
 	switch r {
 	case DiscardWriteDenied:
 		if strings.ContainsAny(from.Queue, "*#+") { // as a binding key, the name would match other users' topics
@@ -48,7 +56,11 @@ func (r DiscardReason) Advice(from *DiscardSource) string {
 		return "If the queue's readers may have the MQTT topic, run: " +
 			from.command([]string{"topic", "receive-mqtt"}, from.Queue)
 	case DiscardUnroutable:
-		return "Bind a queue, or correct the routing key. To see where it leads, run: " +
+		remedy := "Bind a queue"
+		if from.Exchange == ExchangeDefault { // it takes no bindings
+			remedy = "Create the queue"
+		}
+		return remedy + ", or correct the routing key. To see where it leads, run: " +
 			from.command([]string{"explain", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)
 	}
 	return cmp.Or(discardAdvice[r], "See the warnings in the node's log.")

@@ -1,7 +1,6 @@
 package kernel
 
 import (
-	"errors"
 	"maps"
 	"strings"
 	"time"
@@ -94,7 +93,7 @@ func (s *DiscardSource) clone() DiscardSource {
 		*text = shortened(*text)
 	}
 	if s.Err != nil {
-		c.Err = errors.New(shortened(s.Err.Error()))
+		c.Err = &Error{Detail: shortened(s.Err.Error()), Advice: AdviceOf(s.Err)}
 	}
 	return c
 }

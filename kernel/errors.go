@@ -54,6 +54,18 @@ type Error struct {
 	Object string // kind of object: "exchange", "queue", "topic", "group", "user", ...
 	Name   string // its name, as the caller gave it
 	Detail string // human-readable sentence without a trailing period
+
+	// Advice tells an operator how to end a denial, in sentences. It may name rules that the client must not learn, so
+	// it is no part of the error's text. It is not sent to other nodes.
+	Advice string
+}
+
+// AdviceOf returns the Advice of the Error that err wraps, or "".
+func AdviceOf(err error) string {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Advice
+	}
+	return ""
 }
 
 // Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also matches a copy that

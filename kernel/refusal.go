@@ -72,6 +72,7 @@ type Refusal struct {
 	Tenant, User, Client string
 	Object               string // the name of the queue, topic or exchange
 	Text                 string // what the client was told
+	Advice               string // see Error.Advice
 }
 
 // RecentRefusals describes a series of refusals with the same operation, reason and tenant. A new series begins after
@@ -132,6 +133,7 @@ func (r *Refusals) Add(refusal Refusal) {
 		s.Example.Client = shortened(refusal.Client)
 		s.Example.Object = shortened(refusal.Object)
 		s.Example.Text = shortened(refusal.Text)
+		s.Example.Advice = refusal.Advice // a shortened command would act on another name
 	}
 }
 

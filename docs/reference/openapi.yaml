@@ -5687,6 +5687,10 @@ components:
           description: placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         publish_rate: {type: number, format: double}
+        publish_rate_unknown:
+          type: boolean
+          description: the topic is too new to have a rate
+          x-omitempty: true
         published:
           type: integer
           format: int64
@@ -6243,6 +6247,9 @@ components:
         rabbitmq_version: {type: string}
         rates_mode: {type: string}
         statistics_db_event_queue: {type: integer}
+        unroutable_example:
+          description: unroutable_example is a recent MQTT publish that has reached nobody. Only users with the monitoring tag get it.
+          allOf: [{$ref: '#/components/schemas/UnroutedPublish'}]
         uptime:
           type: integer
           format: int64
@@ -6667,7 +6674,14 @@ components:
           additionalProperties: {type: integer, format: int64, nullable: true}
         user: {type: string, x-omitempty: true}
         vhost: {type: string, x-omitempty: true}
-    Rate: {type: object, properties: {rate: {type: number, format: double}}}
+    Rate:
+      type: object
+      properties:
+        rate: {type: number, format: double}
+        unknown:
+          type: boolean
+          description: unknown is set while the object is too new to have a rate, which is then 0.
+          x-omitempty: true
     Rebalance:
       type: object
       properties:
@@ -6898,6 +6912,11 @@ components:
         incomplete:
           type: boolean
           description: incomplete is set if a list was cut short, or a node did not answer.
+        nearest_bindings:
+          type: array
+          description: nearest_bindings has up to five bindings that the message does not follow, the most similar key first. It is absent if the message reaches a queue, topic or subscription.
+          items: {$ref: '#/components/schemas/RouteStep'}
+          x-omitempty: true
         refused:
           type: string
           description: refused says why the user's publish would fail.
@@ -7165,6 +7184,10 @@ components:
           description: placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         publish_rate: {type: number, format: double}
+        publish_rate_unknown:
+          type: boolean
+          description: the topic is too new to have a rate
+          x-omitempty: true
         published:
           type: integer
           format: int64
@@ -7264,6 +7287,10 @@ components:
           description: placement is "spread" or absent. For a spread topic, the replica fields describe partition 0.
           x-omitempty: true
         publish_rate: {type: number, format: double}
+        publish_rate_unknown:
+          type: boolean
+          description: the topic is too new to have a rate
+          x-omitempty: true
         published:
           type: integer
           format: int64
@@ -7459,6 +7486,12 @@ components:
           description: spared says why pruning does not delete the object.
           x-omitempty: true
         vhost: {type: string, x-omitempty: true}
+    UnroutedPublish:
+      type: object
+      properties:
+        mqtt_topic: {type: string}
+        timestamp: {type: integer, format: int64, description: Unix milliseconds}
+        vhost: {type: string}
     User:
       type: object
       properties:

@@ -18,6 +18,10 @@ type KeyExplanation struct {
 // ExplainTopicKey says what a binding key on kernel.ExchangeTopic matches. Such a key is either an MQTT filter or
 // an AMQP pattern, and a wildcard of the other syntax is an ordinary character.
 func ExplainTopicKey(key string) KeyExplanation {
+	if key == "" {
+		return KeyExplanation{Matches: "The empty key matches no MQTT topic.", Warning: "The key # would match every topic."}
+	}
+
 	separator, one := ".", "*"
 	if routing.IsFilterBinding(&kernel.Binding{Exchange: kernel.ExchangeTopic, Key: key}) {
 		separator, one = "/", "+"

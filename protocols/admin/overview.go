@@ -73,6 +73,9 @@ func getOverview(c *caller, _ *api.NoParameters) (*api.Overview, error) {
 		Queues:      t.Queues,
 	}
 	out.MissingNodes, out.MissingGroups = nodeNames(t.MissingNodes), t.MissingGroups
+	if u := t.Unrouted; u != nil {
+		out.Unrouted = &api.UnroutedPublish{VHost: string(u.Tenant), Topic: string(u.Topic), Time: u.Time}
+	}
 	c.markMissing(t.MissingNodes)
 	return &out, nil
 }

@@ -102,6 +102,7 @@ func (c *caller) recordRefusal(operation kernel.RefusedOperation, vhost string, 
 		User:      c.user.Name,
 		Object:    e.Name,
 		Text:      err.Error(),
+		Advice:    e.Advice,
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 
 // counter returns a count of m, which may be nil, with its rate.
 func counter(m *statuspb.Measure, c statuspb.Counter) (int64, api.Rate) {
-	return m.Count(c), api.Rate{Rate: m.Rate(c)}
+	return m.Count(c), api.Rate{Rate: m.Rate(c), Unknown: m.LacksRate(c)}
 }
 
 // utilisation returns the fraction of time in which a queue's consumers could take more

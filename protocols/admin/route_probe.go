@@ -67,18 +67,7 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 	info.Destinations = info.Destinations[:min(len(info.Destinations), maxProbeRows)]
 
 	for _, step := range x.Steps[:min(len(x.Steps), maxProbeRows)] {
-		kind := "queue"
-		if step.ToExchange {
-			kind = "exchange"
-		}
-		info.Steps = append(info.Steps, api.RouteStep{
-			Source:      step.Exchange,
-			Destination: step.Queue,
-			Type:        kind,
-			Key:         step.Key,
-			Arguments:   fieldtable.ObjectOf(step.Arguments),
-			Alternate:   step.Alternate,
-		})
+		info.Steps = append(info.Steps, describeStep(step.Binding, step.Alternate))
 	}
 
 	x.Names = x.Names[:min(len(x.Names), maxProbeRows)]
@@ -104,7 +93,28 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 			Connected: sub.Connected,
 		})
 	}
+
+	// The log of an exchange stores a message whether or not a binding matches.
+	isRouted := slices.ContainsFunc(info.Destinations, func(d api.RouteDestination) bool { return d.Kind != "exchange_log" })
+	if !isRouted && len(info.Subscriptions) == 0 && x.Refused == "" {
+		info.Nearest = c.nearestBindings(req.VHost, &probe, x)
+	}
 	return &info, nil
+}
+
+func describeStep(step kernel.Binding, isAlternate bool) api.RouteStep {
+	kind := "queue"
+	if step.ToExchange {
+		kind = "exchange"
+	}
+	return api.RouteStep{
+		Source:      step.Exchange,
+		Destination: step.Queue,
+		Type:        kind,
+		Key:         step.Key,
+		Arguments:   fieldtable.ObjectOf(step.Arguments),
+		Alternate:   isAlternate,
+	}
 }
 
 // presumePublisher returns the identity whose permissions a route test uses. If the test names the caller and no roles,

@@ -37,6 +37,7 @@ func (c *caller) describeTopic(t *status.Topic) api.Topic {
 			Transaction: newOpenTransaction(t.Stats.Transaction),
 			Published:   t.Stats.Measure.Count(statuspb.Published),
 			PublishRate: t.Stats.Measure.Rate(statuspb.Published),
+			RateUnknown: t.Stats.Measure.LacksRate(statuspb.Published),
 			Messages:    t.Length(),
 			Space:       newSpaceInfo(t.Stats.Space),
 		}
@@ -86,7 +87,11 @@ func listTopics(c *caller, req *api.TenantPath) (*rest.Rows[api.Topic], error) {
 		All:  c.s.status.Topics(func(t *kernel.Topic) bool { return isListed(t, vhosts) }),
 		Name: func(t *status.Topic) string { return t.Name },
 		Show: c.describeTopic,
-		Load: func(rows []status.Topic, _ string) { c.measureTopics(rows) },
+		Load: func(rows []status.Topic, column string) {
+			if column != "name" {
+				c.measureTopics(rows)
+			}
+		},
 	}.Rows(), nil
 }
 

@@ -166,6 +166,7 @@ func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 		User:      c.User,
 		Client:    c.ID,
 		Text:      reason,
+		Advice:    kernel.AdviceOf(cause),
 	}
 	if e, ok := errors.AsType[*kernel.Error](cause); ok {
 		refusal.Object = e.Name

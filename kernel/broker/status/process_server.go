@@ -227,6 +227,9 @@ func (s *processServer) Totals(_ context.Context, req *statuspb.TotalsRequest) (
 		return out, nil
 	}
 	out.Connections = s.s.cfg.Clients.Count()
+	if u := s.s.cfg.Publish.Unrouted(); u != nil {
+		out.Unrouted = &statuspb.Unrouted{Tenant: []byte(u.Tenant), Topic: []byte(u.Topic), Time: u.Time.UnixMilli()}
+	}
 
 	for _, c := range s.s.cfg.Clients.Connections() {
 		if info := c.Info(); info.Channels != nil {
@@ -259,9 +262,10 @@ func (s *processServer) traffic(now time.Time) *statuspb.Traffic {
 		})
 	}
 
+	discards := s.s.cfg.Node.Discards
 	t.Protocols[""] = s.protocols.measure("", now, counts{
 		statuspb.Redelivered: int64(s.s.redelivered()),
-		statuspb.Dropped:     int64(s.s.cfg.Node.Discards.Count(kernel.DiscardUnroutable)),
+		statuspb.Dropped:     int64(discards.Count(kernel.DiscardUnroutable) + discards.Count(kernel.DiscardNoSubscribers)),
 	})
 	return t
 }

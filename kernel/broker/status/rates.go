@@ -90,7 +90,9 @@ func (s *series[K]) record(key K, now time.Time, current counts) samples {
 func (s *series[K]) measure(key K, now time.Time, current counts) *statuspb.Measure {
 	o := s.record(key, now, current)
 	m := current.measure()
-	if seconds := now.Sub(o.previous.at).Seconds(); seconds >= 1 && current != o.previous.counts {
+	seconds := now.Sub(o.previous.at).Seconds()
+	m.TooNew = seconds < 1
+	if !m.TooNew && current != o.previous.counts {
 		m.Rates = make([]float64, len(current))
 		for i := range current {
 			m.Rates[i] = float64(current[i]-o.previous.counts[i]) / seconds

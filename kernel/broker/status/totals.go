@@ -29,6 +29,9 @@ type Totals struct {
 
 	Connections, Channels, Consumers, Queues, Exchanges int64
 
+	// Unrouted is the latest example of an MQTT publish that has reached nobody, or nil.
+	Unrouted *statuspb.Unrouted
+
 	MissingNodes  []string // did not answer
 	MissingGroups []uint32 // no leader answered
 }
@@ -91,6 +94,9 @@ func (c *totalsCache) merge(now time.Time, responses []*statuspb.NodeTotals, loc
 	groups := map[kernel.Location]*statuspb.GroupTotals{}
 	for _, r := range responses {
 		t.Connections, t.Channels = t.Connections+r.Connections, t.Channels+r.Channels
+		if r.Unrouted.GetTime() > t.Unrouted.GetTime() {
+			t.Unrouted = r.Unrouted
+		}
 		for _, g := range r.Groups {
 			groups[kernel.Location{Group: g.Group, Process: kernel.ProcessID(g.Process)}] = g
 		}

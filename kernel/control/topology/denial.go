@@ -47,7 +47,10 @@ func (c *Client) refusal(d access.Decision) error {
 	if d.IsUnanswered() {
 		return access.ErrUnanswered
 	}
-	return &denial{error: c.refusalError(d), permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}
+
+	err := c.refusalError(d)
+	err.Advice = d.Advice(c.identity)
+	return &denial{error: err, permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}
 }
 
 // refusalError returns the error that a client is told. It uses RabbitMQ's text where RabbitMQ has an equivalent.
@@ -58,11 +61,11 @@ func (c *Client) refusalError(d access.Decision) *kernel.Error {
 		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name, "only the broker may publish to $SYS topics")
 	case n.Kind == access.KindKey:
 		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name,
-			"access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
-			n.Name, n.Exchange, tenant, user)
+			"%s access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
+			n.Rights(), n.Name, n.Exchange, tenant, user)
 	case n.Kind != access.KindMQTT:
-		return kernel.Errorf(kernel.CodeAccessRefused, n.Kind, n.Name, "access to %s '%s' in vhost '%s' refused for user '%s'",
-			n.Kind, n.Name, tenant, user)
+		return kernel.Errorf(kernel.CodeAccessRefused, n.Kind, n.Name, "%s access to %s '%s' in vhost '%s' refused for user '%s'",
+			n.Rights(), n.Kind, n.Name, tenant, user)
 	}
 
 	reason := fmt.Sprintf("no MQTT rule allows %s access to it", n.Permission)
@@ -77,7 +80,7 @@ func (c *Client) refusalError(d access.Decision) *kernel.Error {
 		reason = fmt.Sprintf("an MQTT rule denies %s access to '%s'", n.Permission, rule.MQTT.Filter)
 	}
 	return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, n.Name,
-		"access to MQTT topic '%s' in tenant '%s' refused for user '%s': %s", n.Name, tenant, user, reason)
+		"%s access to MQTT topic '%s' in tenant '%s' refused for user '%s': %s", n.Rights(), n.Name, tenant, user, reason)
 }
 
 // denied reports err if it is a denial, and returns the error for the client.

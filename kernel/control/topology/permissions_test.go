@@ -59,8 +59,8 @@ func TestDeclareErrorOrder(t *testing.T) {
 		},
 			"inequivalent arg 'x-max-length' for queue 'q' in vhost '/': " +
 				"received none but current is the value '5' of type 'signedint'"},
-		{u, topology.QueueSpec{Name: "new"}, "access to queue 'new' in vhost '/' refused for user 'u'"},
-		{u, topology.QueueSpec{Name: "q"}, "access to queue 'q' in vhost '/' refused for user 'u'"},
+		{u, topology.QueueSpec{Name: "new"}, "configure access to queue 'new' in vhost '/' refused for user 'u'"},
+		{u, topology.QueueSpec{Name: "q"}, "configure access to queue 'q' in vhost '/' refused for user 'u'"},
 	} {
 		got := ""
 		tc.q.Arguments = append(tc.q.Arguments, kernel.Argument{Name: "x-consumer-timeout", Value: "invalid"})
@@ -76,7 +76,7 @@ func TestDeclareErrorOrder(t *testing.T) {
 	}
 
 	err := u.Allow(kernel.Write, topology.KindExchange, kernel.ExchangeDefault)
-	if e, ok := err.(*kernel.Error); !ok || e.Detail != "access to exchange 'amq.default' in vhost '/' refused for user 'u'" {
+	if e, ok := err.(*kernel.Error); !ok || e.Detail != "write access to exchange 'amq.default' in vhost '/' refused for user 'u'" {
 		t.Error(err)
 	}
 }

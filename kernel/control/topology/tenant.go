@@ -44,12 +44,14 @@ func (s *Service) mayEnter(id kernel.Identity, clientID string) error {
 	case d.IsUnanswered():
 		return access.ErrUnanswered
 	case !d.Allowed:
-		return noAccess(id)
+		err := noAccess(id)
+		err.Advice = d.EntryAdvice(id)
+		return err
 	}
 	return nil
 }
 
-func noAccess(id kernel.Identity) error {
+func noAccess(id kernel.Identity) *kernel.Error {
 	return kernel.Errorf(kernel.CodeAccessRefused, "tenant", id.Tenant, "access to vhost '%s' refused for user '%s'",
 		id.Tenant, id.User)
 }

@@ -129,6 +129,7 @@ type inboxOutcome struct {
 	discards *kernel.Discards
 	reason   kernel.DiscardReason
 	source   kernel.DiscardSource
+	unrouted *unroutedExample
 }
 
 // Completed implements kernel.Completion.
@@ -142,17 +143,20 @@ func (o *inboxOutcome) Completed(token uint64, res kernel.Result) {
 		res.Unmatched = false
 	default:
 		o.discards.Add(o.reason, 1, o.source)
+		if o.discards != nil && o.reason == kernel.DiscardNoSubscribers {
+			o.unrouted.note(o.source.Tenant, o.source.Topic)
+		}
 	}
 	o.Completion.Completed(token, res)
 }
 
 // completion returns the Completion for the current publish. reason is the discard reason under which the message is
-// counted if no inbox wants it and it has no other target.
+// counted if no inbox wants it and it has no other target. topic is empty unless the message goes to an MQTT topic.
 func (p *Publisher) completion(
 	route *resolvedRoute,
 	traffic *exchangeCounters,
 	reason kernel.DiscardReason,
-	exchange string,
+	exchange, topic string,
 ) kernel.Completion {
 	var done kernel.Completion = p.sink
 	if p.opt.QoS2 != nil {
@@ -167,6 +171,7 @@ func (p *Publisher) completion(
 	if alone && !route.skips() && (reason == kernel.DiscardUnroutable || route.logs.logged == 0) {
 		discards = p.s.cfg.Discards
 	}
+	isFirst := p.outcome == nil // some clients publish only once
 	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic ||
 		o.alone != alone || o.discards != discards || o.reason != reason {
 		p.outcome = &inboxOutcome{
@@ -176,7 +181,14 @@ func (p *Publisher) completion(
 			discards:   discards,
 			reason:     reason,
 			source:     kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: strings.Clone(exchange)},
+			unrouted:   &p.s.unrouted,
 		}
+	}
+
+	if discards != nil && topic != "" && (isFirst || p.s.unrouted.wantsTopic()) {
+		named := *p.outcome
+		named.source.Topic = strings.Clone(topic)
+		return &named
 	}
 	return p.outcome
 }

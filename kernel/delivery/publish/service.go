@@ -63,6 +63,7 @@ type Service struct {
 	logs      exchangeLogs
 	confirmed duplicate.Filter // see Publisher.checkRetry
 	sporadic  sporadicRates
+	unrouted  unroutedExample
 
 	denials *users.DenialLog
 }

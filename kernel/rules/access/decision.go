@@ -42,6 +42,8 @@ type Decision struct {
 	// first missing one.
 	Need Need
 	Rule Rule
+	// Narrower is set if Need is a right on a whole exchange, and a right on one MQTT topic or queue would do as well.
+	Narrower *Need
 }
 
 // Need is one permission on one object. Its strings may alias those of the question.
@@ -49,6 +51,8 @@ type Need struct {
 	Permission string // an action or an operation, such as "write", or "any"
 	Kind, Name string
 	Exchange   string // of a KindKey
+	// Operation is set if Permission names the pattern that would permit an operation.
+	Operation kernel.Operation
 }
 
 // Source is the kind of a Rule.

@@ -26,6 +26,8 @@ func (r *Rights) MQTT(act kernel.Action, name string) Decision {
 	d := r.withoutMQTTRules(act, name)
 	if r.HasMQTTRules() { // name the topic, as the user's rules do
 		d.Need = n
+	} else if !d.Allowed {
+		d.Narrower = new(n)
 	}
 	return d
 }

@@ -7,7 +7,7 @@ import "github.com/trivium-mq/trivium/kernel"
 
 // needOf returns the Need of an operation. The Need names the pattern that would permit the operation.
 func needOf(op kernel.Operation, kind, name string) Need {
-	n := Need{Permission: op.String(), Kind: kind, Name: name}
+	n := Need{Permission: op.String(), Kind: kind, Name: name, Operation: op}
 	switch actions := actionsFor(op, resourceOf(kind)); len(actions) {
 	case 0:
 	case 1:

@@ -65,6 +65,13 @@ func (c Checker) queueKey(key string) Decision {
 func (c Checker) Publish(exchange string, keys ...string) Decision {
 	d := c.Publisher(exchange)
 	if !d.Allowed {
+		switch {
+		case len(keys) != 1:
+		case exchange == kernel.ExchangeDefault:
+			d.Narrower = &Need{Permission: kernel.Write.String(), Kind: KindQueue, Name: keys[0]}
+		case exchange == kernel.ExchangeTopic:
+			d.Narrower = &Need{Permission: kernel.Write.String(), Kind: KindKey, Name: keys[0]}
+		}
 		return d
 	}
 	if byKeys := c.Keys(exchange, keys...); !byKeys.Allowed || byKeys.Rule.Source != NoRule {

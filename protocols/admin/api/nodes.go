@@ -179,6 +179,15 @@ type Overview struct {
 	// The nodes and data groups that did not answer. The totals use their last known figures.
 	MissingNodes  []string `json:"missing_nodes,omitempty"`
 	MissingGroups []uint32 `json:"missing_data_groups,omitempty"`
+	// Unrouted is a recent MQTT publish that has reached nobody. Only users with the monitoring tag get it.
+	Unrouted *UnroutedPublish `json:"unroutable_example,omitempty"`
+}
+
+// UnroutedPublish is an MQTT publish that has reached no queue, topic or subscription.
+type UnroutedPublish struct {
+	VHost string `json:"vhost"`
+	Topic string `json:"mqtt_topic"`
+	Time  int64  `json:"timestamp"` // Unix milliseconds
 }
 
 // TotalStats adds the counters that are kept only for the whole broker.

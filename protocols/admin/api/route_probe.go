@@ -44,6 +44,9 @@ type RouteTest struct {
 	Destinations  []RouteDestination `json:"destinations"`
 	Subscriptions []RouteSubscriber  `json:"subscriptions"`
 	Skipped       []RouteSkip        `json:"skipped"`
+	// Nearest has up to five bindings that the message does not follow, the most similar key first. It is absent if
+	// the message reaches a queue, topic or subscription.
+	Nearest []RouteStep `json:"nearest_bindings,omitempty"`
 	// Refused says why the user's publish would fail.
 	Refused string `json:"refused,omitempty"`
 	// Incomplete is set if a list was cut short, or a node did not answer.

@@ -3,6 +3,8 @@ package api
 // Rate is the "_details" object of a counter.
 type Rate struct {
 	Rate float64 `json:"rate"`
+	// Unknown is set while the object is too new to have a rate, which is then 0.
+	Unknown bool `json:"unknown,omitempty"`
 }
 
 // MessageStats holds the message counters of a queue or of a set of queues.

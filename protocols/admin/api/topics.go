@@ -169,7 +169,8 @@ type TopicStats struct {
 
 	Published   int64   `json:"published"` // records published since the leader's node started
 	PublishRate float64 `json:"publish_rate"`
-	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
+	RateUnknown bool    `json:"publish_rate_unknown,omitempty"` // the topic is too new to have a rate
+	Messages    int64   `json:"messages"`                       // offsets in the log, including acknowledged messages
 	Space
 }
 

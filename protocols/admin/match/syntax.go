@@ -71,6 +71,9 @@ func nameSyntax(acl kernel.ACL) string {
 	if prefix := literalPrefix(acl.Name); prefix != "" {
 		text += fmt.Sprintf("; for all names that begin alike, use the prefix '%s' (--prefix)", prefix)
 	}
+	if acl.Resource == kernel.ResourceTopic && strings.Contains(acl.Name, "/") {
+		text += "; the resource topic means a Kafka topic, and MQTT topics need the resource mqtt"
+	}
 	return text
 }
 

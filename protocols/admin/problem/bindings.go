@@ -2,7 +2,9 @@ package problem
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -10,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -99,6 +102,12 @@ func (s *Service) describeBinding(b stoppedBinding, severity Severity) Problem {
 	if b.ToExchange {
 		object, words = s.exchange(b.Tenant, b.Queue), append(words, "--to-exchange")
 	}
+	arguments := fieldtable.ObjectOf(b.Arguments) // without them, the command would create another binding
+	for _, name := range slices.Sorted(maps.Keys(arguments)) {
+		value, _ := json.Marshal(arguments[name]) // ObjectOf returns values for JSON
+		words = append(words, fmt.Sprintf("--argument=%s=%s", name, value))
+	}
+
 	return Problem{
 		Kind:     Binding,
 		Severity: severity,
@@ -108,7 +117,7 @@ func (s *Service) describeBinding(b stoppedBinding, severity Severity) Problem {
 		Object:   object,
 		Message:  message,
 		Public:   Text{"A denial keeps its owner from reading its source.", "Take it over by binding again."},
-		Advice: "Delete it, or take it over by binding again as a user who may read its source: " +
+		Advice: "Delete it, or take it over. To do that as a user who may read its source, run: " +
 			kernel.Command(b.Tenant, words, b.Exchange, b.Queue),
 	}
 }

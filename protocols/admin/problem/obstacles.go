@@ -11,7 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
-const fullAdvice = "Start or add consumers, raise the queue's length limit, or purge it."
+const fullAdvice = "Start or add consumers, or purge the queue. If a policy sets its length limit, raise that. " +
+	"A limit in the queue's arguments cannot be changed, so replace the queue with a larger one."
 
 // obstacleTexts describes each kind of obstacle. message has a verb for the number of messages.
 var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
@@ -28,7 +29,7 @@ var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
 	},
 	statuspb.Obstacle_KIND_DEAD_LETTERS: {
 		Stuck, Error, "Dead letters are stuck", "No target takes %s.",
-		"Bind a queue with enough room to the dead-letter exchange. The dead letters then go on.",
+		kernel.DeadLetterAdvice + " The dead letters then go on.",
 	},
 	statuspb.Obstacle_KIND_HELD_DEAD_LETTERS: {
 		Stuck, Error, "Dead letters are stuck", "Permissions leave %s without a target.",
@@ -43,14 +44,12 @@ var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
 	},
 	statuspb.Obstacle_KIND_RETRIES: {
 		NoProgress, Warning, "A queue completes nothing", "", // see describeRetries
-		"See the consumers' logs, and correct them. " +
-			"To set a failing message aside, give the queue a delivery limit and a dead-letter exchange.",
+		"See the consumers' logs, and correct them.", // see setAsideAdvice
 	},
 	statuspb.Obstacle_KIND_KEPT_HISTORY: {
 		KeptHistory, Warning, "An unacknowledged message keeps old messages", "", // see describeKeptHistory
 		"Let a consumer acknowledge the message, or reject it without requeuing. " +
-			"If a consumer holds it and hangs, close that consumer's connection. " +
-			"To set such messages aside, give the queue a consumer timeout, a delivery limit and a dead-letter exchange.",
+			"If a consumer holds it and hangs, close that consumer's connection.", // see setAsideAdvice
 	},
 	statuspb.Obstacle_KIND_SESSION_LOG: {
 		Stuck, Error, "Messages of MQTT sessions are stuck", "The sessions do not get %s.",
@@ -117,6 +116,10 @@ func (s *Service) describeObstacle(o *statuspb.Obstacle) (_ Problem, known bool)
 	if address.Topic != "" {
 		p.Name = metacache.QueueName(address)
 		p.Object = cmp.Or(s.queueOrTopic(p.Tenant, p.Name), s.queueOrTopic(p.Tenant, address.Topic))
+	}
+	isRequeued := o.Retries.GetDeliveries() != 0 // a message that was rejected is gone already
+	if isRequeued || o.Kind == statuspb.Obstacle_KIND_KEPT_HISTORY {
+		p.Advice += s.setAsideAdvice(address)
 	}
 	if o.Omitted > 0 {
 		p.Message += fmt.Sprintf(" The same holds for %s.", counted(o.Omitted, "other queue"))

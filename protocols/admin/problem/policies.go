@@ -106,6 +106,9 @@ func describeUnprotected(p *kernel.Policy, queues unprotectedQueues) Problem {
 			"Give those queues a policy without '%s'. If they need no dead letters, narrow the pattern or the apply-to of '%s'.",
 			key, p.Name),
 	}
+	if key == queuesettings.DeliveryLimit {
+		text.Advice += " If they need the limit, replace them with quorum queues, and fill those with `trivium queue move`."
+	}
 	return Problem{
 		Kind:     Policy,
 		Severity: Warning,

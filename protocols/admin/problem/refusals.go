@@ -97,7 +97,7 @@ func (s *Service) describeRefusals(r *kernel.RecentRefusals) Problem {
 		Since:    r.First,
 		Title:    capitalized(fmt.Sprintf("%s %s", pluralOf(e.Operation), texts.title)),
 		Object:   cmp.Or(s.queueOrTopic(e.Tenant, e.Object), s.exchange(e.Tenant, e.Object)),
-		Advice:   texts.advice,
+		Advice:   cmp.Or(e.Advice, texts.advice),
 		user:     e.User,
 	}
 	what := fmt.Sprintf("It has happened %s.", counted(r.Count, "time"))

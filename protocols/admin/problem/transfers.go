@@ -48,8 +48,8 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 				"It omits all messages, because its owner lacks a permission.",
 				"Take it over with `trivium exchange log`.",
 			},
-			Advice: takeOver(l.Owner, "Grant the permissions, or take the log over: ") + kernel.Command(l.Tenant,
-				[]string{"exchange", "log"}, l.Exchange),
+			Advice: takeOver(l.Owner, "Grant the missing right, or take the log over with ") + "your own permissions. To do that, run: " +
+				kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
 		})
 	})
 	return list
@@ -232,7 +232,7 @@ func shovelWithDeadLetters(spec *shovel.Spec, n int64, lastRefusal string) Probl
 			fmt.Sprintf("Shovel '%s' could not deliver %s.", spec.Name, messages(n)),
 			"See the cause with `trivium shovel describe`.",
 		},
-		Advice: "Remove the cause. Then purge that queue, or send its messages again: " +
+		Advice: "Remove the cause. Then purge that queue, or, to send its messages again, run: " +
 			kernel.Command(tenant, []string{"queue", "redrive"}, queue),
 	}
 }

@@ -186,7 +186,26 @@ func (k *sortKey) set(v reflect.Value) {
 
 func (k sortKey) compare(o sortKey) int {
 	return cmp.Or(cmp.Compare(k.class, o.class), cmp.Compare(k.number, o.number),
-		cmp.Compare(k.text, o.text), cmp.Compare(k.row, o.row))
+		compareNames(k.text, o.text), cmp.Compare(k.row, o.row))
+}
+
+// compareNames orders texts by their bytes, except that a run of digits comes before a longer run, so that "q2"
+// precedes "q10".
+func compareNames(a, b string) int {
+	const digits = "0123456789"
+	for a != "" && b != "" {
+		inA, inB := len(a)-len(strings.TrimLeft(a, digits)), len(b)-len(strings.TrimLeft(b, digits))
+		if inA > 0 && inB > 0 && inA != inB {
+			return cmp.Compare(inA, inB)
+		}
+
+		n := max(min(inA, inB), 1)
+		if order := cmp.Compare(a[:n], b[:n]); order != 0 {
+			return order
+		}
+		a, b = a[n:], b[n:]
+	}
+	return cmp.Compare(a, b)
 }
 
 // send writes the rows: as an array, or as an api.Page if the request has selected one.

@@ -1,7 +1,6 @@
 package statuspb
 
 import (
-	"errors"
 	"math"
 	"time"
 
@@ -26,6 +25,7 @@ func NewRecentDiscards(d *kernel.RecentDiscards) *RecentDiscards {
 	}
 	if from.Err != nil {
 		m.Cause = []byte(from.Err.Error())
+		m.Advice = []byte(kernel.AdviceOf(from.Err))
 	}
 	return m
 }
@@ -49,7 +49,7 @@ func (m *RecentDiscards) Kernel() kernel.RecentDiscards {
 		},
 	}
 	if len(m.Cause) > 0 {
-		d.Example.Err = errors.New(string(m.Cause))
+		d.Example.Err = &kernel.Error{Detail: string(m.Cause), Advice: string(m.Advice)}
 	}
 	return d
 }

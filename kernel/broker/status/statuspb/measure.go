@@ -31,9 +31,15 @@ func (m *Measure) Count(c Counter) int64 { return at(m.GetCounts(), c) }
 // Rate returns a count's change per second. m may be nil.
 func (m *Measure) Rate(c Counter) float64 { return at(m.GetRates(), c) }
 
+// LacksRate reports whether something has been counted, but its rate is not known yet. m may be nil.
+func (m *Measure) LacksRate(c Counter) bool {
+	return m.GetTooNew() && m.Count(c) != 0 && m.Rate(c) == 0
+}
+
 // Add adds the counts and rates of other, which may be nil.
 func (m *Measure) Add(other *Measure) {
 	m.Counts, m.Rates = add(m.Counts, other.GetCounts()), add(m.Rates, other.GetRates())
+	m.TooNew = m.TooNew || other.GetTooNew()
 }
 
 func at[T int64 | float64](values []T, c Counter) T {

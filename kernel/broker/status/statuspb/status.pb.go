@@ -569,6 +569,7 @@ type Measure struct {
 	Rates  []float64              `protobuf:"fixed64,2,rep,packed,name=rates,proto3" json:"rates,omitempty"`
 	// When the counts last changed, in Unix milliseconds; 0 if that was within seconds.
 	IdleSince     int64 `protobuf:"varint,3,opt,name=idle_since,json=idleSince,proto3" json:"idle_since,omitempty"`
+	TooNew        bool  `protobuf:"varint,4,opt,name=too_new,json=tooNew,proto3" json:"too_new,omitempty"` // the object has not been watched for long enough to have rates
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -622,6 +623,13 @@ func (x *Measure) GetIdleSince() int64 {
 		return x.IdleSince
 	}
 	return 0
+}
+
+func (x *Measure) GetTooNew() bool {
+	if x != nil {
+		return x.TooNew
+	}
+	return false
 }
 
 type ShareGroupsRequest struct {
@@ -3535,6 +3543,7 @@ type NodeTotals struct {
 	Groups        []*GroupTotals `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"` // the data groups that the node leads
 	Connections   int64          `protobuf:"varint,3,opt,name=connections,proto3" json:"connections,omitempty"`
 	Channels      int64          `protobuf:"varint,4,opt,name=channels,proto3" json:"channels,omitempty"`
+	Unrouted      *Unrouted      `protobuf:"bytes,5,opt,name=unrouted,proto3" json:"unrouted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3597,6 +3606,74 @@ func (x *NodeTotals) GetChannels() int64 {
 	return 0
 }
 
+func (x *NodeTotals) GetUnrouted() *Unrouted {
+	if x != nil {
+		return x.Unrouted
+	}
+	return nil
+}
+
+// Unrouted is a publish.Unrouted.
+type Unrouted struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
+	Time          int64                  `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"` // Unix milliseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unrouted) Reset() {
+	*x = Unrouted{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unrouted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unrouted) ProtoMessage() {}
+
+func (x *Unrouted) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unrouted.ProtoReflect.Descriptor instead.
+func (*Unrouted) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *Unrouted) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *Unrouted) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *Unrouted) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
 // Traffic holds the counters of one run of a node.
 type Traffic struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -3611,7 +3688,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3700,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3713,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Traffic) GetNode() string {
@@ -3683,7 +3760,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3695,7 +3772,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3708,7 +3785,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -3791,7 +3868,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3880,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3893,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -3982,7 +4059,7 @@ type AttemptsList struct {
 
 func (x *AttemptsList) Reset() {
 	*x = AttemptsList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3994,7 +4071,7 @@ func (x *AttemptsList) String() string {
 func (*AttemptsList) ProtoMessage() {}
 
 func (x *AttemptsList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4084,7 @@ func (x *AttemptsList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptsList.ProtoReflect.Descriptor instead.
 func (*AttemptsList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AttemptsList) GetSeries() []*Attempts {
@@ -4038,7 +4115,7 @@ type Attempts struct {
 
 func (x *Attempts) Reset() {
 	*x = Attempts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4127,7 @@ func (x *Attempts) String() string {
 func (*Attempts) ProtoMessage() {}
 
 func (x *Attempts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4140,7 @@ func (x *Attempts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempts.ProtoReflect.Descriptor instead.
 func (*Attempts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Attempts) GetKind() string {
@@ -4163,13 +4240,14 @@ type RecentRefusals struct {
 	Client        []byte                 `protobuf:"bytes,8,opt,name=client,proto3" json:"client,omitempty"`
 	Object        []byte                 `protobuf:"bytes,9,opt,name=object,proto3" json:"object,omitempty"`
 	Text          []byte                 `protobuf:"bytes,10,opt,name=text,proto3" json:"text,omitempty"`
+	Advice        []byte                 `protobuf:"bytes,11,opt,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecentRefusals) Reset() {
 	*x = RecentRefusals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4259,7 @@ func (x *RecentRefusals) String() string {
 func (*RecentRefusals) ProtoMessage() {}
 
 func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4272,7 @@ func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentRefusals.ProtoReflect.Descriptor instead.
 func (*RecentRefusals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecentRefusals) GetOperation() string {
@@ -4267,6 +4345,13 @@ func (x *RecentRefusals) GetText() []byte {
 	return nil
 }
 
+func (x *RecentRefusals) GetAdvice() []byte {
+	if x != nil {
+		return x.Advice
+	}
+	return nil
+}
+
 // Failure is a background.Failure.
 type Failure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4285,7 +4370,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4382,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[55]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4395,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{55}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Failure) GetTask() string {
@@ -4391,13 +4476,14 @@ type RecentDiscards struct {
 	Cause         []byte                 `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
 	Since         int64                  `protobuf:"varint,11,opt,name=since,proto3" json:"since,omitempty"` // Unix milliseconds
 	Losing        bool                   `protobuf:"varint,12,opt,name=losing,proto3" json:"losing,omitempty"`
+	Advice        []byte                 `protobuf:"bytes,13,opt,name=advice,proto3" json:"advice,omitempty"` // of the cause
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecentDiscards) Reset() {
 	*x = RecentDiscards{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4495,7 @@ func (x *RecentDiscards) String() string {
 func (*RecentDiscards) ProtoMessage() {}
 
 func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[56]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4508,7 @@ func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
 func (*RecentDiscards) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{56}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecentDiscards) GetReason() uint32 {
@@ -4509,6 +4595,13 @@ func (x *RecentDiscards) GetLosing() bool {
 	return false
 }
 
+func (x *RecentDiscards) GetAdvice() []byte {
+	if x != nil {
+		return x.Advice
+	}
+	return nil
+}
+
 // Certificate says when a file of certificates stops being usable.
 type Certificate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4520,7 +4613,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4532,7 +4625,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[57]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4545,7 +4638,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{57}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Certificate) GetFile() []byte {
@@ -4573,7 +4666,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[58]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4585,7 +4678,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[58]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4598,7 +4691,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{58}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -4672,12 +4765,13 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x05first\x18\x05 \x01(\x03R\x05first\x12\x12\n" +
 	"\x04last\x18\x06 \x01(\x03R\x04last\x12\x14\n" +
 	"\x05count\x18\a \x01(\x03R\x05count\x12\x14\n" +
-	"\x05cause\x18\b \x01(\fR\x05cause\"V\n" +
+	"\x05cause\x18\b \x01(\fR\x05cause\"o\n" +
 	"\aMeasure\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x03R\x06counts\x12\x14\n" +
 	"\x05rates\x18\x02 \x03(\x01R\x05rates\x12\x1d\n" +
 	"\n" +
-	"idle_since\x18\x03 \x01(\x03R\tidleSince\"{\n" +
+	"idle_since\x18\x03 \x01(\x03R\tidleSince\x12\x17\n" +
+	"\atoo_new\x18\x04 \x01(\bR\x06tooNew\"{\n" +
 	"\x12ShareGroupsRequest\x125\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1d.trivium.datagroup.ShareGroupR\x06groups\x12.\n" +
 	"\x06detail\x18\x02 \x01(\v2\x16.trivium.status.DetailR\x06detail\"v\n" +
@@ -4922,13 +5016,18 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\ameasure\x18\x03 \x01(\v2\x17.trivium.status.MeasureR\ameasure\"9\n" +
 	"\rTotalsRequest\x12\x14\n" +
 	"\x05exact\x18\x01 \x01(\bR\x05exact\x12\x12\n" +
-	"\x04past\x18\x02 \x01(\bR\x04past\"\xb2\x01\n" +
+	"\x04past\x18\x02 \x01(\bR\x04past\"\xe8\x01\n" +
 	"\n" +
 	"NodeTotals\x121\n" +
 	"\atraffic\x18\x01 \x03(\v2\x17.trivium.status.TrafficR\atraffic\x123\n" +
 	"\x06groups\x18\x02 \x03(\v2\x1b.trivium.status.GroupTotalsR\x06groups\x12 \n" +
 	"\vconnections\x18\x03 \x01(\x03R\vconnections\x12\x1a\n" +
-	"\bchannels\x18\x04 \x01(\x03R\bchannels\"\xf0\x01\n" +
+	"\bchannels\x18\x04 \x01(\x03R\bchannels\x124\n" +
+	"\bunrouted\x18\x05 \x01(\v2\x18.trivium.status.UnroutedR\bunrouted\"L\n" +
+	"\bUnrouted\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x14\n" +
+	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x12\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\"\xf0\x01\n" +
 	"\aTraffic\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\x03R\astarted\x12\x1a\n" +
@@ -4998,7 +5097,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tpartition\x18\n" +
 	" \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06offset\x18\v \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06detail\x18\f \x01(\fR\x06detail\"\xf6\x01\n" +
+	"\x06detail\x18\f \x01(\fR\x06detail\"\x8e\x02\n" +
 	"\x0eRecentRefusals\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\tR\toperation\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x14\n" +
@@ -5010,7 +5109,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x06client\x18\b \x01(\fR\x06client\x12\x16\n" +
 	"\x06object\x18\t \x01(\fR\x06object\x12\x12\n" +
 	"\x04text\x18\n" +
-	" \x01(\fR\x04text\"\xeb\x01\n" +
+	" \x01(\fR\x04text\x12\x16\n" +
+	"\x06advice\x18\v \x01(\fR\x06advice\"\xeb\x01\n" +
 	"\aFailure\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x12\x16\n" +
@@ -5021,7 +5121,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x06object\x18\x06 \x01(\fR\x06object\x12\x14\n" +
 	"\x05error\x18\a \x01(\fR\x05error\x12\x14\n" +
 	"\x05since\x18\b \x01(\x03R\x05since\x12!\n" +
-	"\flast_success\x18\t \x01(\x03R\vlastSuccess\"\xaa\x02\n" +
+	"\flast_success\x18\t \x01(\x03R\vlastSuccess\"\xc2\x02\n" +
 	"\x0eRecentDiscards\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\rR\x06reason\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x03R\x05count\x12\x1a\n" +
@@ -5035,7 +5135,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x05cause\x18\n" +
 	" \x01(\fR\x05cause\x12\x14\n" +
 	"\x05since\x18\v \x01(\x03R\x05since\x12\x16\n" +
-	"\x06losing\x18\f \x01(\bR\x06losing\";\n" +
+	"\x06losing\x18\f \x01(\bR\x06losing\x12\x16\n" +
+	"\x06advice\x18\r \x01(\fR\x06advice\";\n" +
 	"\vCertificate\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\fR\x04file\x12\x18\n" +
 	"\aexpires\x18\x02 \x01(\x03R\aexpires\"y\n" +
@@ -5080,7 +5181,7 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kernel_broker_status_statuspb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(Obstacle_Kind)(0),                   // 0: trivium.status.Obstacle.Kind
 	(*ObstacleList)(nil),                 // 1: trivium.status.ObstacleList
@@ -5132,51 +5233,52 @@ var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*Exchange)(nil),                     // 47: trivium.status.Exchange
 	(*TotalsRequest)(nil),                // 48: trivium.status.TotalsRequest
 	(*NodeTotals)(nil),                   // 49: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 50: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 51: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 52: trivium.status.NodeFigures
-	(*AttemptsList)(nil),                 // 53: trivium.status.AttemptsList
-	(*Attempts)(nil),                     // 54: trivium.status.Attempts
-	(*RecentRefusals)(nil),               // 55: trivium.status.RecentRefusals
-	(*Failure)(nil),                      // 56: trivium.status.Failure
-	(*RecentDiscards)(nil),               // 57: trivium.status.RecentDiscards
-	(*Certificate)(nil),                  // 58: trivium.status.Certificate
-	(*Listener)(nil),                     // 59: trivium.status.Listener
-	nil,                                  // 60: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 61: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 62: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 63: trivium.status.NodeFigures.AlarmsEntry
-	nil,                                  // 64: trivium.status.NodeFigures.AlarmsSinceEntry
-	(*kernelpb.ShareGroupAddress)(nil),   // 65: trivium.kernel.ShareGroupAddress
-	(*datagrouppb.ShareGroup)(nil),       // 66: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 67: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 68: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 69: trivium.catalog.Argument
-	(*kernelpb.Empty)(nil),               // 70: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 71: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 72: trivium.session.SubscriberList
+	(*Unrouted)(nil),                     // 50: trivium.status.Unrouted
+	(*Traffic)(nil),                      // 51: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 52: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 53: trivium.status.NodeFigures
+	(*AttemptsList)(nil),                 // 54: trivium.status.AttemptsList
+	(*Attempts)(nil),                     // 55: trivium.status.Attempts
+	(*RecentRefusals)(nil),               // 56: trivium.status.RecentRefusals
+	(*Failure)(nil),                      // 57: trivium.status.Failure
+	(*RecentDiscards)(nil),               // 58: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 59: trivium.status.Certificate
+	(*Listener)(nil),                     // 60: trivium.status.Listener
+	nil,                                  // 61: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 62: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 63: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 64: trivium.status.NodeFigures.AlarmsEntry
+	nil,                                  // 65: trivium.status.NodeFigures.AlarmsSinceEntry
+	(*kernelpb.ShareGroupAddress)(nil),   // 66: trivium.kernel.ShareGroupAddress
+	(*datagrouppb.ShareGroup)(nil),       // 67: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 68: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 69: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 70: trivium.catalog.Argument
+	(*kernelpb.Empty)(nil),               // 71: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 72: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 73: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.ObstacleList.obstacles:type_name -> trivium.status.Obstacle
 	0,  // 1: trivium.status.Obstacle.kind:type_name -> trivium.status.Obstacle.Kind
-	65, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
+	66, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
 	4,  // 3: trivium.status.Obstacle.retries:type_name -> trivium.status.Retries
 	3,  // 4: trivium.status.Obstacle.kept_history:type_name -> trivium.status.KeptHistory
 	7,  // 5: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	66, // 6: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	67, // 6: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
 	10, // 7: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
 	12, // 8: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
 	8,  // 9: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	15, // 10: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	14, // 11: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	67, // 12: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	68, // 12: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
 	16, // 13: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	17, // 14: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
 	21, // 15: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
 	13, // 16: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	67, // 17: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	68, // 18: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	68, // 19: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	68, // 17: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	69, // 18: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	69, // 19: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
 	20, // 20: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
 	8,  // 21: trivium.status.Topic.measure:type_name -> trivium.status.Measure
 	22, // 22: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
@@ -5186,75 +5288,76 @@ var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	27, // 26: trivium.status.Connection.remote:type_name -> trivium.status.Address
 	27, // 27: trivium.status.Connection.local:type_name -> trivium.status.Address
 	28, // 28: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	69, // 29: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	70, // 29: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
 	8,  // 30: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
 	29, // 31: trivium.status.Connection.channels:type_name -> trivium.status.Channel
 	31, // 32: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
 	8,  // 33: trivium.status.Channel.measure:type_name -> trivium.status.Measure
 	30, // 34: trivium.status.Channel.links:type_name -> trivium.status.Link
-	65, // 35: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	69, // 36: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	66, // 35: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	70, // 36: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
 	34, // 37: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
 	27, // 38: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	60, // 39: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	61, // 39: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
 	38, // 40: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	61, // 41: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	62, // 41: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
 	47, // 42: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
 	8,  // 43: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	50, // 44: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	51, // 45: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	62, // 46: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	63, // 47: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	59, // 48: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	57, // 49: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
-	58, // 50: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
-	55, // 51: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
-	56, // 52: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
-	64, // 53: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
-	54, // 54: trivium.status.AttemptsList.series:type_name -> trivium.status.Attempts
-	27, // 55: trivium.status.Listener.address:type_name -> trivium.status.Address
-	8,  // 56: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	9,  // 57: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	18, // 58: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	23, // 59: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	5,  // 60: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	70, // 61: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
-	24, // 62: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	43, // 63: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	44, // 64: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	70, // 65: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	48, // 66: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	70, // 67: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	32, // 68: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	70, // 69: trivium.status.Process.FutileAttempts:input_type -> trivium.kernel.Empty
-	41, // 70: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	35, // 71: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	36, // 72: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	39, // 73: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	71, // 74: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	11, // 75: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	19, // 76: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	15, // 77: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	6,  // 78: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	1,  // 79: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
-	25, // 80: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	70, // 81: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	45, // 82: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	46, // 83: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	49, // 84: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	52, // 85: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	33, // 86: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	53, // 87: trivium.status.Process.FutileAttempts:output_type -> trivium.status.AttemptsList
-	42, // 88: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	70, // 89: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	37, // 90: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	40, // 91: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	72, // 92: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	75, // [75:93] is the sub-list for method output_type
-	57, // [57:75] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	51, // 44: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	52, // 45: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	50, // 46: trivium.status.NodeTotals.unrouted:type_name -> trivium.status.Unrouted
+	63, // 47: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	64, // 48: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	60, // 49: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	58, // 50: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	59, // 51: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	56, // 52: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
+	57, // 53: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
+	65, // 54: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
+	55, // 55: trivium.status.AttemptsList.series:type_name -> trivium.status.Attempts
+	27, // 56: trivium.status.Listener.address:type_name -> trivium.status.Address
+	8,  // 57: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	9,  // 58: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	18, // 59: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	23, // 60: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	5,  // 61: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	71, // 62: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
+	24, // 63: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	43, // 64: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	44, // 65: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	71, // 66: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	48, // 67: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	71, // 68: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	32, // 69: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	71, // 70: trivium.status.Process.FutileAttempts:input_type -> trivium.kernel.Empty
+	41, // 71: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	35, // 72: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	36, // 73: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	39, // 74: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	72, // 75: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	11, // 76: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	19, // 77: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	15, // 78: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	6,  // 79: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	1,  // 80: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
+	25, // 81: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	71, // 82: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	45, // 83: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	46, // 84: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	49, // 85: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	53, // 86: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	33, // 87: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	54, // 88: trivium.status.Process.FutileAttempts:output_type -> trivium.status.AttemptsList
+	42, // 89: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	71, // 90: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	37, // 91: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	40, // 92: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	73, // 93: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	76, // [76:94] is the sub-list for method output_type
+	58, // [58:76] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -5269,7 +5372,7 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   64,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

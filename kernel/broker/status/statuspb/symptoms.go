@@ -21,6 +21,7 @@ func NewRecentRefusals(r *kernel.RecentRefusals) *RecentRefusals {
 		Client:    []byte(e.Client),
 		Object:    []byte(e.Object),
 		Text:      []byte(e.Text),
+		Advice:    []byte(e.Advice),
 	}
 }
 
@@ -38,6 +39,7 @@ func (m *RecentRefusals) Kernel() kernel.RecentRefusals {
 			Client:    string(m.Client),
 			Object:    string(m.Object),
 			Text:      string(m.Text),
+			Advice:    string(m.Advice),
 		},
 	}
 }
