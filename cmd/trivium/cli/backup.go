@@ -60,6 +60,7 @@ func (a *app) backupCommand() *cobra.Command {
 	f.StringVar(&file, "file", "", "`name` of a new archive on this machine, or - for standard output")
 	f.StringVar(&to, "to", "", "absolute path of a new or empty `directory` on the node's machine")
 	f.TextVar(&rate, "rate", rate, "read limit in `bytes` per second, such as 32MiB; 0 = no limit")
+	cmd.Args = knownCommand
 	cmd.AddCommand(
 		a.listCommand("List the cluster's backups in the object store", whole(api.ListBackups),
 			column{"id", "id"}, column{"cluster", "cluster"}, column{"node", "node"},

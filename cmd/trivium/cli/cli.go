@@ -107,7 +107,7 @@ func noun(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 		Short: short,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return usage("%s: unknown command %q", cmd.CommandPath(), args[0])
+				return usage("%s: unknown command %q; %s", cmd.CommandPath(), args[0], suggestCommand(cmd, args))
 			}
 			return usage("%s: missing subcommand; see --help", cmd.CommandPath())
 		},
@@ -130,7 +130,7 @@ func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, 
 		Short: short,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < minArgs || len(args) > maxArgs {
-				return usage("usage: %s", cmd.UseLine())
+				return wrongArguments(cmd)
 			}
 			return checkNames(cmd, args)
 		},
@@ -147,6 +147,14 @@ func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, 
 			return run(c, args)
 		},
 	}
+}
+
+// wrongArguments returns the error for a wrong number of arguments, with the first example of the command.
+func wrongArguments(cmd *cobra.Command) error {
+	if example, _, _ := strings.Cut(cmd.Example, "\n"); example != "" {
+		return usage("usage: %s\nFor example:\n%s", cmd.UseLine(), example)
+	}
+	return usage("usage: %s", cmd.UseLine())
 }
 
 // nameArguments lists the positional arguments that must not be empty, because an empty path segment would address a

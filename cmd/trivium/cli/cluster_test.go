@@ -28,9 +28,9 @@ func TestClusterStatus(t *testing.T) {
 
 	want := `cluster c, as seen by node 1
 
-NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
-1     leader    0,1    false     false     false      h1:7420  1.0
-2     follower  -      true      true      false      h2:7420  1.0
+NODE  STATE  LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
+1     up     0,1    false     false     false      h1:7420  1.0
+2     up     -      true      true      false      h2:7420  1.0
 
 DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LAGGING  LEARNERS  REPLICAS
 0           1       3     17      1,2     -        -         -
@@ -54,7 +54,8 @@ func TestClusterStatusWithoutQuorum(t *testing.T) {
 	for state, good := range map[string]bool{"unreachable": false, "refused": false, "catching up": true} {
 		for _, format := range []string{"table", "json"} {
 			_, out, err := run(t, 200, fmt.Sprintf(left, state), "", "cluster", "status", "-o", format)
-			if !strings.Contains(out, "follower") || (err == nil) != good || isUsage(err) {
+			if !strings.Contains(out, map[string]string{"table": " up ", "json": "follower"}[format]) || (err == nil) != good ||
+				isUsage(err) {
 				t.Errorf(
 					"cluster status -o %s with node 2 %s: got output %q, error %v; "+
 						"want the node list, success = %t and no usage error", format, state, out, err, good)

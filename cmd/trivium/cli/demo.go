@@ -13,6 +13,10 @@ import (
 // maxDemoCount bounds the memory in which the demo checks its results.
 const maxDemoCount = 1_000_000
 
+// watchCount is the default count with --watch. A larger burst would set the scale of the console's charts, on which the
+// live traffic would then be a flat line.
+const watchCount = 30
+
 func demoCommand() *cobra.Command {
 	var options demo.Options
 	cmd := &cobra.Command{
@@ -27,6 +31,10 @@ func demoCommand() *cobra.Command {
 				return usage("--count must be from 1 to %d", maxDemoCount)
 			}
 
+			if options.Watch && !cmd.Flags().Changed("count") {
+				options.Count = watchCount
+			}
+
 			signal.Ignore(syscall.SIGPIPE) // so that the data is also deleted in `trivium demo | head`
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 			defer stop()
@@ -34,7 +42,7 @@ func demoCommand() *cobra.Command {
 		},
 	}
 
-	cmd.Flags().IntVar(&options.Count, "count", 10_000, "number of messages in each part")
+	cmd.Flags().IntVar(&options.Count, "count", 10_000, "number of messages in each part; 30 with --watch")
 	cmd.Flags().BoolVar(&options.Watch, "watch", false,
 		"go on as a small live installation for the web console, until interrupted")
 	return cmd

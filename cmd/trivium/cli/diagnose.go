@@ -70,6 +70,7 @@ func (a *app) printExplanation(raw json.RawMessage) error {
 
 	var result struct {
 		Steps, Destinations, Subscriptions rawList
+		Nearest                            rawList `json:"nearest_bindings"`
 		Skipped                            []struct{ Name, Reason, Advice, Decision string }
 		Refused                            string
 		Incomplete                         bool
@@ -125,7 +126,14 @@ func (a *app) printExplanation(raw json.RawMessage) error {
 	case len(result.Destinations)+len(result.Subscriptions) == 0:
 		fmt.Fprintln(a.out, "The message reaches no queue, topic or subscription that you may see.")
 	}
-	return nil
+	if len(result.Nearest) == 0 {
+		return nil
+	}
+
+	fmt.Fprint(a.out, "No binding matches. These are the nearest:\n\n")
+	return a.print(result.Nearest, []column{
+		{"exchange", "source"}, {"key", "routing_key"}, {"destination", "destination"}, {"arguments", "arguments"},
+	})
 }
 
 func (a *app) clientEvents() *cobra.Command {

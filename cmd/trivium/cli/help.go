@@ -47,6 +47,19 @@ func groupCommands(root *cobra.Command) {
 	root.SetCompletionCommandGroupID(last)
 }
 
+// completeHelp gives cmd and its subcommands their examples, and lets ls stand for list.
+func completeHelp(cmd *cobra.Command) {
+	if lines, ok := examples[commandPath(cmd)]; ok {
+		cmd.Example = "  trivium " + strings.Join(lines, "\n  trivium ")
+	}
+	if cmd.Name() == "list" {
+		cmd.Aliases = append(cmd.Aliases, "ls")
+	}
+	for _, sub := range cmd.Commands() {
+		completeHelp(sub)
+	}
+}
+
 // commonFlags are the flags of settings that the help shows. The others need --help-all.
 var commonFlags = []string{
 	"data", "amqp", "mqtt", "kafka", "http", "admin-user", "admin-password-file",

@@ -210,7 +210,7 @@ func clientError(err error) error {
 func needName(maxArgs int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 || len(args) > maxArgs {
-			return usage("usage: %s", cmd.UseLine())
+			return wrongArguments(cmd)
 		}
 		return nil
 	}
@@ -307,6 +307,9 @@ func pubCommand() *cobra.Command {
 			// If reading the input has failed, that cause says more than the publisher's "context canceled".
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
+			}
+			if err != nil && server.Protocol == pubsub.MQTT && strings.ContainsAny(to.Name, "+#") {
+				err = fmt.Errorf("the wildcards + and # are only for subscribing: %w", err)
 			}
 			if err != nil && confirmed > 0 {
 				err = fmt.Errorf("after %d confirmed messages: %w", confirmed, err)
@@ -432,7 +435,11 @@ func subCommand() *cobra.Command {
 				return printMessage(cmd.OutOrStdout(), m, format, verbose)
 			})
 			if err == nil && received < from.Limit {
-				return fmt.Errorf("received %d of %d messages", received, from.Limit)
+				hint := ""
+				if server.Protocol == pubsub.Kafka && !from.FromBeginning && since == "" {
+					hint = "; to read earlier messages too, add --from-beginning"
+				}
+				return fmt.Errorf("received %d of %d messages%s", received, from.Limit, hint)
 			}
 			return clientError(err)
 		},

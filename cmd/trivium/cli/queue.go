@@ -2,12 +2,15 @@ package cli
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
@@ -48,7 +51,12 @@ func (a *app) createQueue() *cobra.Command {
 				AutoDelete: definitions.Bool(autoDelete),
 				Arguments:  values,
 			}
-			return c.change(api.PutQueue.Call(api.PutQueueRequest{ObjectPath: a.object(args[0]), Body: body}))
+			warnOfUnknownArguments(values)
+			err = c.change(api.PutQueue.Call(api.PutQueueRequest{ObjectPath: a.object(args[0]), Body: body}))
+			if err != nil && values["x-delivery-limit"] != nil && values["x-queue-type"] == nil {
+				return fmt.Errorf("%w; a delivery limit needs --type quorum", err)
+			}
+			return err
 		})
 
 	f := cmd.Flags()
@@ -57,6 +65,16 @@ func (a *app) createQueue() *cobra.Command {
 	f.StringVar(&kind, "type", "", "queue type: classic, quorum or stream")
 	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as x-message-ttl=1h; may be repeated")
 	return withRabbitMQForms(cmd, "declare")
+}
+
+// warnOfUnknownArguments names the queue arguments that the broker stores and ignores, as RabbitMQ does.
+func warnOfUnknownArguments(values map[string]any) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		isKnown := slices.ContainsFunc(queuesettings.All(), func(s queuesettings.Setting) bool { return s.Argument() == name })
+		if !isKnown && name != "x-queue-type" {
+			printWarning(fmt.Sprintf("the argument '%s' is unknown, and has no effect", name))
+		}
+	}
 }
 
 func (a *app) deleteQueue() *cobra.Command {
@@ -164,6 +182,13 @@ func (a *app) bindingCommand() *cobra.Command {
 			body := api.BindingSettings{Key: key, Arguments: values}
 			if err := c.change(bind.Call(api.BindRequest{BindingsPath: between(args), Body: body})); err != nil {
 				return err
+			}
+
+			if args[0] != kernel.ExchangeTopic && strings.ContainsAny(key, "*#") {
+				var source struct{ Type string }
+				if c.do(api.GetExchange.Call(a.object(args[0])), &source) == nil && source.Type == "direct" {
+					printWarning("a direct exchange takes * and # literally; wildcards need an exchange of the type topic")
+				}
 			}
 
 			// Keys at this exchange also match MQTT topics, in ways that are easy to get wrong.

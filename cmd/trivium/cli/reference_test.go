@@ -34,6 +34,7 @@ A command is ` + "`trivium OBJECT VERB NAME ...`" + `, and its verbs mean the sa
 | remove | Take a rule or a node out, with the arguments that named it before |
 
 Other verbs, such as purge or drain, are actions of their objects. RabbitMQ's forms, such as declare and add, work where the help says so.
+Every list can also be written as ls.
 A duration is written as 90s, 1h or 7d, also as the value of an argument, policy key or Kafka setting that counts milliseconds.
 A point in time is written as 2026-01-31T12:00:00Z, or as an age such as 2h.
 
@@ -48,6 +49,7 @@ Tables round sizes, rates and durations; -o json has the exact values and the fi
 
 A change says what it did on standard error.
 At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
+A command that reads a password asks for it twice there, and does not show it.
 A command that Trivium suggests names its tenant, and quotes its names for sh, bash, zsh and fish 3.4 or later.
 Tab completes only names that need no quotes: letters, digits and _ . / and, after the first character, also : @ + and -.
 To let Tab complete names, see ` + "`trivium completion --help`" + `.

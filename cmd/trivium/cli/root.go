@@ -72,6 +72,7 @@ func root() *cobra.Command {
 	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
 	cmd.AddCommand(demoCommand(), profileCommand())
 	groupCommands(cmd)
+	completeHelp(cmd)
 	addCompletions(cmd)
 	return cmd
 }
@@ -94,12 +95,23 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	hint := "see `trivium --help`"
-	cmd.SuggestionsMinimumDistance = 2
-	if len(cmd.SuggestionsFor(args[0])) > 0 {
-		hint = "did you mean " + strings.Join(cmd.SuggestionsFor(args[0]), " or ") + "?"
+	return usage("unknown command %q; %s", args[0], suggestCommand(cmd, args))
+}
+
+// suggestCommand says which subcommands of cmd the unknown one in args[0] may stand for.
+func suggestCommand(cmd *cobra.Command, args []string) string {
+	if len(args) > 1 { // other tools put the verb first, as in "list queues"
+		swapped := []string{strings.TrimSuffix(args[1], "s"), args[0]}
+		if meant, rest, _ := cmd.Find(swapped); len(rest) == 0 {
+			return "did you mean " + commandPath(meant) + "?"
+		}
 	}
-	return UsageError{fmt.Errorf("unknown command %q; %s", args[0], hint)}
+
+	cmd.SuggestionsMinimumDistance = 2
+	if similar := cmd.SuggestionsFor(args[0]); len(similar) > 0 {
+		return "did you mean " + strings.Join(similar, " or ") + "?"
+	}
+	return "see `" + cmd.CommandPath() + " --help`"
 }
 
 // noArgs refuses stray arguments with the usage exit code.

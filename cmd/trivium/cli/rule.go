@@ -20,6 +20,20 @@ import (
 // resourceMQTT is the RESOURCE argument that selects MQTT rules. Every other RESOURCE selects ACLs.
 const resourceMQTT = "mqtt"
 
+// ruleSyntax is the part of the help that lists the accesses and resources.
+const ruleSyntax = `RESOURCE          PATTERN                  ACCESS
+mqtt              a topic filter           read, write, readwrite
+queue             a name, a prefix or *    read, write, configure (create, delete and alter), describe, all
+exchange          a name, a prefix or *    read, write, configure (create and delete), describe, all
+topic             a name, a prefix or *    read, write, create, delete, alter, describe, describe_configs, alter_configs, all
+group             a name, a prefix or *    read, delete, describe, describe_configs, alter_configs, all
+transactional_id  a name, a prefix or *    write, describe, all
+cluster           none                     create, delete, describe, describe_configs, all
+
+Filters may contain {username} and {client_id}. The user * stands for everyone who has access to the tenant.
+The last four resources are those of Kafka's ACLs. A name is taken literally: for 'pay.*', write --prefix pay.
+A new rule is answered with the users and objects that it matches.`
+
 // ruleCommands builds the commands for the rules of users and roles.
 type ruleCommands struct {
 	a      *app
@@ -40,18 +54,7 @@ func (a *app) ruleCommand() *cobra.Command {
 A user may do what one of its rules allows and none denies. Adding an allow rule never takes a right away, and
 adding a denial never gives one. This holds in every protocol.
 
-RESOURCE          PATTERN                  ACCESS
-mqtt              a topic filter           read, write, readwrite
-queue             a name, a prefix or *    read, write, configure (create, delete and alter), describe, all
-exchange          a name, a prefix or *    read, write, configure (create and delete), describe, all
-topic             a name, a prefix or *    read, write, create, delete, alter, describe, describe_configs, alter_configs, all
-group             a name, a prefix or *    read, delete, describe, describe_configs, alter_configs, all
-transactional_id  a name, a prefix or *    write, describe, all
-cluster           none                     create, delete, describe, describe_configs, all
-
-Filters may contain {username} and {client_id}. The user * stands for everyone who has access to the tenant.
-The last four resources are those of Kafka's ACLs. A name is taken literally: for 'pay.*', write --prefix pay.
-A new rule is answered with the users and objects that it matches.`
+` + ruleSyntax
 	cmd.Example = `  trivium rule allow --role device readwrite mqtt 'dev/{username}/#'
   trivium rule deny --role device mqtt --others
   trivium rule allow billing all queue --prefix invoices.
@@ -97,7 +100,8 @@ func (e *ruleCommands) verb(
 		resource, patterns := strings.ReplaceAll(args[words], "-", "_"), args[words+1:]
 		switch kind := kernel.ParseResourceType(resource); {
 		case kind.String() == "" && resource != resourceMQTT:
-			return usage("RESOURCE must be mqtt, queue, exchange, topic, group, transactional_id or cluster")
+			return usage("RESOURCE must be mqtt, queue, exchange, topic, group, transactional_id or cluster, not %q; "+
+				"usage: trivium rule %s", args[words], use)
 		case len(patterns) == 0 && kind == kernel.ResourceCluster:
 			patterns = []string{kernel.ClusterName}
 		case len(patterns) == 0:
@@ -137,6 +141,7 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 			return add()
 		})
 
+	cmd.Long = cmd.Short + ".\n\n" + ruleSyntax
 	if effect == "deny" {
 		cmd.Flags().StringArrayVar(&except, "except", nil,
 			"`filter` of MQTT topics to which the denial does not apply; may be repeated")

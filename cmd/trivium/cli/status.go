@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"os"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
@@ -53,25 +57,62 @@ func (a *app) printProblems(problems []api.Problem) {
 	}
 	for _, p := range problems {
 		since := time.UnixMilli(p.Since)
-		fmt.Fprintf(a.out, "%s: %s\n", strings.ToUpper(cell(string(p.Severity))), cell(p.Title))
+		a.printWrapped(strings.ToUpper(cell(string(p.Severity))) + ": " + cell(p.Title))
 		if where := problemLocation(&p); where != "" {
-			fmt.Fprintf(a.out, "  Where:  %s\n", cell(where))
+			a.printWrapped("  Where:  " + cell(where))
 		}
 		fmt.Fprintf(a.out, "  Since:  %s (%v)\n", since.Format(time.DateTime), max(time.Since(since), 0).Round(time.Second))
-		fmt.Fprintf(a.out, "  Detail: %s\n",
+		a.printWrapped("  Detail: " +
 			onLines(sayTenant(p.Message), " For example: ", " Cause: ", " Last success: ", " Not checked: "))
-		fmt.Fprintf(a.out, "  To do:  %s\n\n", commandOnItsLine(cell(p.Advice)))
+
+		advice, command := cutCommand(cell(p.Advice))
+		a.printWrapped("  To do:  " + advice)
+		if command != "" { // it is never wrapped, so that it can be copied
+			fmt.Fprintln(a.out, nextLine[1:]+command)
+		}
+		fmt.Fprintln(a.out)
 	}
 }
 
-// commandOnItsLine moves the command that follows "run:" in an advice to a line of its own. It changes nothing within
-// a command, whose names may contain the same words.
-func commandOnItsLine(advice string) string {
-	before, command, found := strings.Cut(advice, ": trivium ")
+// cutCommand splits an advice before the command that follows "run:". It changes nothing within a command, whose names
+// may contain the same words.
+func cutCommand(advice string) (text, command string) {
+	before, after, found := strings.Cut(advice, ": trivium ")
 	if !found || !strings.HasSuffix(before, "run") {
-		return advice
+		return advice, ""
 	}
-	return before + ":" + nextLine + "trivium " + command
+	return before + ":", "trivium " + after
+}
+
+// printWrapped prints lines of text. At a terminal, it breaks them between words before the terminal would within one.
+func (a *app) printWrapped(text string) {
+	if file, isFile := a.out.(*os.File); isFile {
+		if width, _, err := term.GetSize(int(file.Fd())); err == nil {
+			text = wrap(text, cmp.Or(width, 80))
+		}
+	}
+	fmt.Fprintln(a.out, text)
+}
+
+// wrap breaks the lines of text at spaces so that they fit into width columns, unless a single word is too long.
+func wrap(text string, width int) string {
+	const indent = len(nextLine) - 1
+	var lines []string
+	for line := range strings.SplitSeq(text, "\n") {
+		words := strings.Split(line, " ")
+		current := words[0]
+		for _, word := range words[1:] {
+			length := utf8.RuneCountInString(current)
+			if length > indent && length+1+utf8.RuneCountInString(word) > width {
+				lines = append(lines, current)
+				current = nextLine[1:] + word
+			} else {
+				current += " " + word
+			}
+		}
+		lines = append(lines, current)
+	}
+	return strings.Join(lines, "\n")
 }
 
 // nextLine begins an indented line that continues the value of a problem's field.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // messageFields are the suffixes of the API's fields that hold a message of the broker.
@@ -63,6 +65,9 @@ func durationCell(n float64, unit time.Duration) string {
 func fieldCell(field string, v any) string {
 	if field == "kind" && v == "vhost" {
 		return "tenant"
+	}
+	if field == "state" && (v == string(kernel.NodeLeader) || v == string(kernel.NodeFollower)) {
+		return "up" // a healthy node usually leads some groups and follows in others
 	}
 	if slices.ContainsFunc(messageFields, func(suffix string) bool { return strings.HasSuffix(field, suffix) }) {
 		return sayTenant(cell(v))

@@ -1,12 +1,9 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,7 +15,7 @@ import (
 
 func (a *app) userCommand() *cobra.Command {
 	var tags, roles []string
-	create := a.verb("create NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2,
+	create := a.verb("create NAME [PASSWORD]", "Create a user; without PASSWORD it is asked for, or read from a pipe", 1, 2,
 		func(c *client, args []string) error {
 			if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err == nil {
 				return fmt.Errorf("user %q already exists", args[0])
@@ -89,7 +86,7 @@ func (a *app) deleteUser() *cobra.Command {
 }
 
 func (a *app) userPassword() *cobra.Command {
-	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is read from standard input", 1, 2,
+	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is asked for, or read from a pipe", 1, 2,
 		func(c *client, args []string) error {
 			if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
 				return err
@@ -112,7 +109,7 @@ func (a *app) userTags() *cobra.Command {
 	})
 }
 
-// passwordArg returns the password argument, or else the first line of standard input.
+// passwordArg returns the password argument, or else what readPassword reads.
 func (a *app) passwordArg(args []string) (string, error) {
 	if len(args) > 1 && args[1] == "" {
 		return "", usage("the password is empty")
@@ -121,16 +118,11 @@ func (a *app) passwordArg(args []string) (string, error) {
 		return args[1], nil
 	}
 
-	line, err := bufio.NewReader(a.in).ReadString('\n')
-	if err != nil && !errors.Is(err, io.EOF) {
-		return "", fmt.Errorf("read the password: %w", err)
-	}
-
-	line = strings.TrimRight(line, "\r\n")
-	if line == "" {
+	password, err := readPassword(a.in, a.errOut)
+	if err == nil && password == "" {
 		return "", usage("the password is empty")
 	}
-	return line, nil
+	return password, err
 }
 
 func (a *app) tenantCommand() *cobra.Command {

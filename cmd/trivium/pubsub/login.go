@@ -11,7 +11,7 @@ import (
 
 // errUnanswered describes a login that a broker could not decide, which it shows by closing the connection.
 var errUnanswered = errors.New("the broker closed the connection without an answer; " +
-	"it may not be ready, or its login service may be unavailable")
+	"it may not be ready, or its login service may be unavailable, or the port may be that of another protocol")
 
 // loginError returns the error to report for a failed login. If the broker has only closed the connection, that is a
 // DialError. The libraries would guess that the password is wrong, or say no more than "EOF".

@@ -17,6 +17,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/rs/zerolog"
+	"golang.org/x/term"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel"
@@ -64,6 +65,9 @@ func Run(loaded *config.Loaded) error {
 
 	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", p.dataDir).
 		Int64("memory_limit", memory).Any("listeners", p.addresses()).Msg("Server startup complete")
+	if term.IsTerminal(int(os.Stdout.Fd())) {
+		fmt.Print(p.welcome())
+	}
 	notifySystemd(daemon.SdNotifyReady, log)
 	go trimWhenIdle(signals)
 

@@ -14,20 +14,27 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
 
-// atTerminal runs a command line at a pseudoterminal on which answer is typed, and returns what the terminal shows.
-func atTerminal(t *testing.T, line, answer string) string {
+// openTerminal returns the two ends of a pseudoterminal.
+func openTerminal(t *testing.T) (screen, terminal *os.File) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil {
 		t.Skipf("no pseudoterminal: %v", err)
 	}
-	defer screen.Close()
+	t.Cleanup(func() { screen.Close() })
 
 	harness.Must(t, unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0))
 	number, err := unix.IoctlGetInt(int(screen.Fd()), unix.TIOCGPTN)
 	harness.Must(t, err)
-	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	terminal, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	harness.Must(t, err)
+	return screen, terminal
+}
+
+// atTerminal runs a command line at a pseudoterminal on which answer is typed, and returns what the terminal shows.
+func atTerminal(t *testing.T, line, answer string) string {
+	t.Helper()
+	screen, terminal := openTerminal(t)
 
 	fmt.Fprintln(screen, answer)
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `"$0" `+line, harness.Binary(t))

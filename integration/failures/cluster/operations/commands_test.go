@@ -36,7 +36,7 @@ func TestClusterCommands(t *testing.T) {
 	harness.Must(t, err)
 	second, third := c.Nodes[first.ID%3], c.Nodes[(first.ID+1)%3]
 	for _, n := range c.Nodes {
-		want(n, "cluster status", 0, "leader")
+		want(n, "cluster status", 0, " up ")
 		want(n, "cluster status -o json", 0, `"state": "leader"`)
 	}
 
@@ -56,7 +56,7 @@ func TestClusterCommands(t *testing.T) {
 	want(third, "cluster rebalance --wait", 0, "leaders by data group: ")
 	second.Kill()
 	harness.Must(t, second.Run())
-	want(second, "cluster status --wait", 0, "leader")
+	want(second, "cluster status --wait", 0, " up ")
 	want(first, "cluster move 1 9", 1, "")
 	want(first, "cluster move one 2", 2, "")
 	want(first, "cluster drain 9", 1, "")
