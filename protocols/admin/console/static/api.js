@@ -82,7 +82,18 @@ export async function request(method, url, { body, headers, signal, raw, onLine,
   const warning = response.headers.get("X-Warning");
   if (warning && !url.includes("dry_run")) changeWarnings.add(decodeURIComponent(warning));
   if (raw) return text;
-  return isJSON ? parseJSON(text) : null;
+  if (!isJSON) return null;
+  return text.includes('unknown":true') ? withoutUnknownRates(parseJSON(text)) : parseJSON(text);
+}
+
+/** Replaces each rate that the broker has not measured yet with null. The API has 0 there, as RabbitMQ's tools expect. */
+function withoutUnknownRates(value) {
+  for (const [name, part] of Object.entries(value)) {
+    if (name === "publish_rate_unknown") value.publish_rate = null;
+    else if (name.endsWith("_details") && part?.unknown) part.rate = null;
+    else if (part && typeof part === "object" && !/^(arguments|properties)$/.test(name)) withoutUnknownRates(part);
+  }
+  return value;
 }
 
 export async function restoreSession() {

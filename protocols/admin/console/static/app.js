@@ -4,6 +4,7 @@ import { useEffect, useErrorBoundary, useRef, useState } from "./lib/preact-hook
 import { hasRole, logIn, logOut, request, restoreSession, session, takeProvider, useApi, usePolling } from "./api.js";
 import { Alert, Button, Empty, Icon, Loading, html } from "./components.js";
 import { Dialogs, notify } from "./dialogs.js";
+import { compareNames } from "./format.js";
 import { ClientEvents } from "./pages/client-events.js";
 import { Cluster } from "./pages/cluster.js";
 import { Connection, Connections } from "./pages/connections.js";
@@ -194,7 +195,7 @@ function Content({ page, args }) {
 async function loadVhosts(signal) {
   const names = (await request("GET", "vhosts?columns=name", { signal })).map((vhost) => vhost.name);
   if (!names.includes(selectedVhost.get())) selectedVhost.set("");
-  vhosts.set(names);
+  vhosts.set(names.toSorted(compareNames));
   return names;
 }
 

@@ -4,7 +4,7 @@ import icons from "./lib/icons.js";
 import { h } from "./lib/preact.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
 import { useApi, withQuery } from "./api.js";
-import { count, protocolNames } from "./format.js";
+import { compareNames, count, protocolNames } from "./format.js";
 import { href, route, selectedVhost, setQuery, vhosts } from "./state.js";
 
 /** Tagged template for Preact elements. It creates DOM nodes directly and never parses values as HTML. */
@@ -14,9 +14,19 @@ export function Icon({ name }) {
   return html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true">${icons[name].map(([tag, attributes]) => h(tag, attributes))}</svg>`;
 }
 
-export function Button({ icon, variant = "plain", label, children, ...attributes }) {
+const discardingIcons = ["trash", "eraser"];
+
+/** A button that discards data looks dangerous. Its icon says so, or else discards does. */
+export function Button({
+  icon,
+  variant = "plain",
+  discards = discardingIcons.includes(icon),
+  label,
+  children,
+  ...attributes
+}) {
   return html`
-    <button type="button" class="btn btn-sm btn-${variant}" aria-label=${label} title=${label} ...${attributes}>
+    <button type="button" class="btn btn-sm btn-${variant} ${discards ? "btn-discard" : ""}" aria-label=${label} title=${label} ...${attributes}>
       ${icon && html`<${Icon} name=${icon} />`}${children}
     </button>`;
 }
@@ -272,7 +282,10 @@ export function Pager({ text, onPrevious, onNext }) {
 
 const pageSize = 50;
 
-/** A table of an API list. The server searches, sorts and pages; those settings are part of the URL. */
+/**
+ * A table of an API list. The server searches, sorts and pages; those settings are part of the URL.
+ * keyField names the field in whose byte order the server pages a list that may be too long to sort.
+ */
 export function List({
   url,
   noun,
@@ -281,13 +294,26 @@ export function List({
   hint,
   actions,
   maxSorted = Infinity,
+  keyField,
   searchParameter = "name",
   rowKey = (row) => `${row.vhost}\0${row.name}`,
 }) {
   const { search, sort, desc, cursor, page: pageText } = route.use().query;
   const page = Math.max(parseInt(pageText) || 1, 1);
+  const order = sort ?? columns.find((column) => column?.sort === "name")?.sort; // only a sorted list has 2 before 10
+  const inOrder = (rows) =>
+    keyField && !desc && (sort ?? keyField) === keyField
+      ? rows.toSorted((a, b) => compareNames(a[keyField], b[keyField]))
+      : rows;
   const result = useApi(
-    withQuery(url, { page, page_size: pageSize, cursor, [searchParameter]: search, sort, sort_reverse: Boolean(desc) }),
+    withQuery(url, {
+      page,
+      page_size: pageSize,
+      cursor,
+      [searchParameter]: search,
+      sort: order,
+      sort_reverse: Boolean(desc),
+    }),
   );
   const outOfRange = result.error?.kind === "page_out_of_range"; // rows were deleted
   useEffect(() => {
@@ -313,7 +339,7 @@ export function List({
         let onPrevious = cursor ? () => setQuery({ cursor: null }) : null;
         if (page > 1) onPrevious = () => setQuery({ page: page - 1 });
         return html`
-          <${Table} columns=${columns} rows=${data.items} rowKey=${rowKey} empty=${empty} sort=${sort} descending=${Boolean(desc)}
+          <${Table} columns=${columns} rows=${inOrder(data.items)} rowKey=${rowKey} empty=${empty} sort=${sort} descending=${Boolean(desc)}
             onSort=${data.total_count > maxSorted ? null : (field, descending) => setQuery({ sort: field, desc: descending, page: null, cursor: null })} />
           ${data.missing_data_groups && html`<div class="toolbar"><${Muted}>The ${noun} in data group ${data.missing_data_groups.join(", ")} are missing: no leader answered.<//></div>`}
           ${

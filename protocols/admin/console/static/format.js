@@ -9,6 +9,8 @@ export const count = (n) => (n == null ? unknown : integers.format(n));
 export const compact = (n) => abbreviated.format(n);
 export const rate = (n) => (n == null ? unknown : `${(n >= 100 ? integers : decimals).format(n)}/s`);
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+/** Orders names as people do, with 2 before 10. */
+export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 export const sum = (list, value) => list.reduce((total, item) => total + value(item), 0);
 
 export function bytes(n) {

@@ -1,14 +1,22 @@
 // What the flow map draws of a graph: the part around a selection, with many alike as one, and where each box goes.
 // Nothing here depends on figures, so the layout changes only when objects or their problems do.
 import { Graph, layout } from "../lib/dagre.js";
+import { compareNames } from "../format.js";
 import { kinds } from "./model.js";
 
 const minAlike = 4; // fewer are drawn one by one
 const maxBoxes = 40;
 const maxWithProblems = 20; // more are grouped, but never with healthy nodes
-const labelLength = 18;
+const columnLength = 28; // characters of a label that fit beside the boxes of a column
 
-export const box = { width: 168, height: 68 };
+const box = { width: 168, height: 68 };
+
+/** Returns the width of a box. An MQTT filter is the key of a binding, so its box has room for all of it. */
+function widthOf(members) {
+  const [{ kind, name }] = members;
+  const title = members.length > 1 ? (sharedPattern(members) ?? "") : name;
+  return kind === "filter" ? Math.max(box.width, 40 + title.length * 8.5) : box.width;
+}
 
 /** Returns the part of a graph that is upstream or downstream of some nodes. */
 export function around({ nodes, edges }, ids) {
@@ -89,12 +97,12 @@ export function condense(graph, alone) {
     keys.forEach((key) => edges.get(id).keys.add(key));
   }
 
-  const byID = (a, b) => (a[0] < b[0] ? -1 : 1); // the order of the lists must not affect the layout
+  const byID = (a, b) => compareNames(a[0], b[0]) || (a[0] < b[0] ? -1 : 1); // the order of the lists must not affect the layout
   return {
     boxes: [...Map.groupBy(graph.nodes, (node) => boxOf.get(node.id))]
       .sort(byID)
       .map(([id, members]) => ({ id, members })),
-    edges: [...edges].sort(byID).map(([, edge]) => ({ ...edge, keys: [...edge.keys].sort() })),
+    edges: [...edges].sort(byID).map(([, edge]) => ({ ...edge, keys: [...edge.keys].sort(compareNames) })),
   };
 }
 
@@ -109,8 +117,7 @@ export function sharedPattern(members) {
 const edgeNames = { dead: "dead letters", log: "exchange log", alternate: "alternate" };
 
 function labelOf({ kind, keys }) {
-  const text = edgeNames[kind] ?? (keys.length > 2 ? `${keys.length} keys` : keys.join(", "));
-  return text.length > labelLength ? text.slice(0, labelLength - 1) + "…" : text;
+  return edgeNames[kind] ?? (keys.length > 2 ? `${keys.length} keys` : keys.join(", "));
 }
 
 /**
@@ -118,12 +125,12 @@ function labelOf({ kind, keys }) {
  * leads back to the left does so near a corner, so that it does not merge with the others.
  */
 function curve(waypoints, from, to) {
-  const side = (to.x > from.x ? box.width : -box.width) / 2;
+  const side = to.x > from.x ? 0.5 : -0.5;
   const heightAt = (end, next) => (side > 0 ? end.y : end.y + (next.y > end.y ? box.height : -box.height) / 3);
   const points = [
-    { x: from.x + side, y: heightAt(from, waypoints[1]) },
+    { x: from.x + side * from.width, y: heightAt(from, waypoints[1]) },
     ...waypoints.slice(1, -1),
-    { x: to.x - side, y: heightAt(to, waypoints.at(-2)) },
+    { x: to.x - side * to.width, y: heightAt(to, waypoints.at(-2)) },
   ];
   const segments = points.slice(1).map((p, i) => {
     const middle = (points[i].x + p.x) / 2;
@@ -146,7 +153,7 @@ export function layOut({ boxes, edges }) {
     marginy: 16,
     acyclicer: "greedy",
   });
-  boxes.forEach(({ id }) => graph.setNode(id, { ...box }));
+  boxes.forEach(({ id, members }) => graph.setNode(id, { ...box, width: widthOf(members) }));
   for (const edge of edges) {
     const span = columnOf.get(edge.to) - columnOf.get(edge.from);
     const label = labelOf(edge);
@@ -155,7 +162,7 @@ export function layOut({ boxes, edges }) {
       ...edge,
       label,
       labelpos: "c",
-      width: span > 1 ? 1 : label.length * 6, // an edge that passes a column has room for its label there
+      width: span > 1 && label.length <= columnLength ? 1 : label.length * 6, // an edge that passes a column has room for its label there
       height: label ? 16 : 0,
       minlen: Math.max(span, 1),
       weight: span < 0 ? 1 : 4, // the lightest edge of a loop is drawn from right to left

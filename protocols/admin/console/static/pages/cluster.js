@@ -2,14 +2,14 @@
 import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
-import { bytes, duration } from "../format.js";
+import { bytes, compareNames, duration } from "../format.js";
 import { Balance } from "./balance.js";
 import { Backups } from "./backups.js";
 import { TieredStorage } from "./tiered-storage.js";
 
 const groupName = (id) => (id === 0 ? "catalog" : id);
 const purpose = (group) => (group.data_group === 0 ? "catalog" : group.dedicated ? "dedicated" : "messages");
-const stateTones = { leader: "good", follower: "accent", learner: "neutral", unreachable: "bad", refused: "bad" };
+const stateTones = { leader: "good", follower: "good", learner: "neutral", unreachable: "bad", refused: "bad" };
 
 /** The nodes' resources. A node that does not answer has no measurements. */
 export function Nodes() {
@@ -100,7 +100,7 @@ function Progress({ nodes }) {
 function Members({ cluster }) {
   const state = (n) => html`
     <span class="badges">
-      <${Badge} tone=${stateTones[n.state] ?? "warn"}>${n.state}<//>
+      <${Badge} tone=${stateTones[n.state] ?? "warn"}>${stateTones[n.state] === "good" ? "up" : n.state}<//>
       ${n.draining && html`<${Badge} tone="warn">${n.removal ? "being removed" : "draining"}<//>`}
       ${n.disk_low && html`<${Badge} tone="bad">low disk<//>`}
       ${n.disk_slow && html`<${Badge} tone="warn">slow disk<//>`}
@@ -141,7 +141,7 @@ function Members({ cluster }) {
     {
       title: "Replicas",
       cell: (g) =>
-        html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>`,
+        html`<span class="badges">${[...g.voters, ...g.learners].sort(compareNames).map((name) => replica(g, name))}</span>`,
     },
     numberColumn("Term", "term"),
     numberColumn("Commit index", "commit"),

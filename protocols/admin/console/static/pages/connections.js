@@ -24,7 +24,7 @@ import { mayManageClientOf } from "../permissions.js";
 import { navigate, selectedVhost } from "../state.js";
 
 const isTable = (value) => value?.constructor === Object;
-const byteRate = (n) => `${bytes(Math.round(n ?? 0))}/s`;
+const byteRate = (n) => (n == null ? rate(n) : `${bytes(Math.round(n))}/s`);
 const clientName = (c) => c.client_id || c.user_provided_name || asText(c.client_properties.product ?? "");
 
 function ProtocolVersion({ connection: c }) {

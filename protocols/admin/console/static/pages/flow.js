@@ -18,7 +18,7 @@ import {
   useWidth,
 } from "../components.js";
 import { graphBuilder, kinds, loadLists } from "../flow/model.js";
-import { around, box, condense, layOut, sharedPattern } from "../flow/view.js";
+import { around, condense, layOut, sharedPattern } from "../flow/view.js";
 import { compact, count, rate, sum } from "../format.js";
 import { defaultVhost, href, route, setQuery, vhosts } from "../state.js";
 
@@ -84,10 +84,10 @@ function Box({ vhost, members, place, selected }) {
   const [title, caption] = describeBox(members);
   const focus = flowOf(vhost, first.id, isGroup);
   const style = {
-    left: `${place.x - box.width / 2}px`,
-    top: `${place.y - box.height / 2}px`,
-    width: `${box.width}px`,
-    height: `${box.height}px`,
+    left: `${place.x - place.width / 2}px`,
+    top: `${place.y - place.height / 2}px`,
+    width: `${place.width}px`,
+    height: `${place.height}px`,
   };
   return html`
     <li class="flow-box flow-${first.kind} tone-${first.tone ?? "neutral"} ${isGroup ? "alike" : ""}" style=${style} aria-current=${selected ? "true" : null}

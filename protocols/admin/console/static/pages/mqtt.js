@@ -21,7 +21,7 @@ import {
   vhostColumn,
 } from "../components.js";
 import { confirm } from "../dialogs.js";
-import { bytes, dateTime, duration, plural } from "../format.js";
+import { bytes, compareNames, dateTime, duration, plural } from "../format.js";
 import { Allowed, mayManageClientOf } from "../permissions.js";
 import { defaultVhost, inSelectedVhost, navigate, route, setQuery } from "../state.js";
 import { RecentEvents } from "./client-events.js";
@@ -75,7 +75,7 @@ export function Sessions() {
   ];
   return html`
     <${Page} title="MQTT sessions" description="Connected clients, and offline clients whose subscriptions still collect messages.">
-      <${List} url=${inSelectedVhost("mqtt/sessions")} noun="sessions" icon="radio-tower" maxSorted=${5000} columns=${columns} rowKey=${(s) => `${s.vhost}\0${s.client_id}`} />
+      <${List} url=${inSelectedVhost("mqtt/sessions")} noun="sessions" icon="radio-tower" maxSorted=${5000} keyField="client_id" columns=${columns} rowKey=${(s) => `${s.vhost}\0${s.client_id}`} />
     <//>`;
 }
 
@@ -166,7 +166,7 @@ export function Retained() {
                 <thead>
                   <tr><th>Topic</th><th>Payload</th><th class="text-end">QoS</th><th class="text-end">Size</th><th>Expires</th><th><span class="visually-hidden">Actions</span></th></tr>
                 </thead>
-                <tbody>${messages.map((m) => html`<${RetainedRow} key=${m.topic} vhost=${vhost} message=${m} />`)}</tbody>
+                <tbody>${messages.toSorted((a, b) => compareNames(a.topic, b.topic)).map((m) => html`<${RetainedRow} key=${m.topic} vhost=${vhost} message=${m} />`)}</tbody>
               </table>
             <//>`
           }

@@ -2,9 +2,23 @@
 import { useRef, useState } from "../lib/preact-hooks.js";
 import { hasRole, request, useApi, usePolling } from "../api.js";
 import { Chart, useSamples } from "../chart.js";
-import { Alert, Card, Choice, Empty, Link, Loaded, Page, Stats, Table, html, numberColumn } from "../components.js";
-import { count, duration, plural, protocolNames, rate } from "../format.js";
+import {
+  Alert,
+  Card,
+  Choice,
+  Empty,
+  Link,
+  Loaded,
+  Muted,
+  Page,
+  Stats,
+  Table,
+  html,
+  numberColumn,
+} from "../components.js";
+import { age, count, duration, plural, protocolNames, rate } from "../format.js";
 import { Nodes } from "./cluster.js";
+import { FirstSteps } from "./first-steps.js";
 import { Problems } from "./problems.js";
 
 const ranges = { 300: "5 min", 900: "15 min", 3600: "1 hour" };
@@ -80,14 +94,30 @@ function Missing({ overview: { missing_nodes = [], missing_data_groups = [] } })
   );
 }
 
+/** Leads from the figure of unroutable messages to the route test of an example. */
+function UnroutedExample({ example: { vhost, mqtt_topic: key, timestamp } }) {
+  const shown = key.length > 200 ? key.slice(0, 200) + "…" : key;
+  return html`
+    <p class="unrouted mb-0">
+      <${Muted}>An MQTT message on <code>${shown}</code> in tenant <code>${vhost}</code> reached nobody ${age(timestamp)}. <//>
+      <${Link} to=${["route-test"]} query=${{ vhost, key, run: 1 }}>See why<//>
+    </p>`;
+}
+
 export function Overview() {
   const result = useApi("overview");
   const [range, setRange] = useState("300");
   const monitor = hasRole("monitoring");
   const o = result.data;
+  const mayBeUnused = monitor && o?.object_totals.queues === 0 && o.object_totals.connections === 0;
+  const topics = useApi(mayBeUnused ? "topics?page=1&page_size=1&columns=name" : null);
+  const isUnused = mayBeUnused && !topics.error && !topics.data?.total_count;
+  const charts = monitor
+    ? html`<${BrokerCharts} seconds=${Number(range)} />`
+    : html`<${OwnCharts} overview=${o} seconds=${Number(range)} />`;
   return html`
     <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}`}
-      actions=${html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
+      actions=${!isUnused && html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
       <${Problems} />
       <${Loaded} result=${result}>${({ message_stats: stats, queue_totals: depth, object_totals: objects }) => html`
         <${Missing} overview=${o} />
@@ -96,14 +126,19 @@ export function Overview() {
           ["Delivery rate", rate(stats.deliver_get_details.rate), `${rate(stats.redeliver_details.rate)} redelivered`],
           monitor && [
             "Unroutable rate",
-            rate(stats.drop_unroutable_details.rate + stats.return_unroutable_details.rate),
+            rate(
+              stats.drop_unroutable_details.rate == null
+                ? null
+                : stats.drop_unroutable_details.rate + stats.return_unroutable_details.rate,
+            ),
             `${count(stats.drop_unroutable)} dropped, ${count(stats.return_unroutable)} returned`,
           ],
           ["Ready messages", count(depth.messages_ready), `${count(depth.messages_unacknowledged)} unacknowledged`],
           ["Queues", count(objects.queues), plural(objects.exchanges, "exchange")],
           ["Connections", count(objects.connections), plural(objects.consumers, "consumer")],
         ]} />
-        ${monitor ? html`<${BrokerCharts} seconds=${Number(range)} />` : html`<${OwnCharts} overview=${o} seconds=${Number(range)} />`}
+        ${o.unroutable_example && html`<${UnroutedExample} example=${o.unroutable_example} />`}
+        ${isUnused ? topics.data && html`<${FirstSteps} listeners=${o.listeners} />` : charts}
         <div class="columns"><${DeepestQueues} />${monitor && html`<${Nodes} />`}</div>`}
       <//>
     <//>`;

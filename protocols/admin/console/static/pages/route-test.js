@@ -36,7 +36,11 @@ function Result({ vhost, url, client }) {
     },
   ];
   const steps = [
-    { title: "From exchange", cell: (s) => html`<${Link} to=${["exchanges", vhost, s.source]}>${s.source}<//>` },
+    {
+      title: "From exchange",
+      cell: (s) =>
+        html`<${Link} to=${["exchanges", vhost, s.source || "amq.default"]}>${s.source || "amq.default"}<//>`,
+    },
     {
       title: "Binding key",
       cell: (s) =>
@@ -75,6 +79,7 @@ function Result({ vhost, url, client }) {
       <${Card} title="Queues, topics and shared subscriptions">
         <${Table} columns=${destinations} rows=${r.destinations} empty=${html`<${Empty} title="None would store the message" />`} />
       <//>
+      ${r.nearest_bindings && html`<${Card} title="Nearest bindings" note="None of them matches. The most similar key comes first."><${Table} columns=${steps} rows=${r.nearest_bindings} /><//>`}
       ${r.steps.length > 0 && html`<${Card} title="Bindings followed"><${Table} columns=${steps} rows=${r.steps} /><//>`}
       <${Card} title="MQTT subscriptions"><${Table} columns=${subscriptions} rows=${r.subscriptions} empty=${noSubscription} /><//>`}
     <//>`;

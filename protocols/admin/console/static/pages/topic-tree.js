@@ -16,7 +16,7 @@ import {
   html,
 } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { count, duration, plural, rate } from "../format.js";
+import { compareNames, count, duration, plural, rate } from "../format.js";
 import { preview } from "../payload/viewer.js";
 import { defaultVhost, navigate, route, setQuery } from "../state.js";
 import { TopicKey } from "./topic-key.js";
@@ -143,7 +143,7 @@ function bindBranch(vhost, node) {
 
 /** Lists the visible rows. A row without a node stands for hidden siblings. */
 function flatten(node, depth, isOpen, rows) {
-  const children = [...node.children.values()].sort((a, b) => (a.level < b.level ? -1 : 1));
+  const children = [...node.children.values()].sort((a, b) => compareNames(a.level, b.level));
   let shown = 0;
   for (; shown < Math.min(children.length, maxChildren) && rows.length < maxRows; shown++) {
     const child = children[shown];

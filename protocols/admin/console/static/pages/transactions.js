@@ -50,7 +50,7 @@ export function Transactions() {
       cell: (t) =>
         t.state === "Ongoing" &&
         hasRole("administrator") &&
-        html`<${Button} aria-label="Abort ${t.transactional_id}" onClick=${() => abortTransaction(t)}>Abort<//>`,
+        html`<${Button} discards aria-label="Abort ${t.transactional_id}" onClick=${() => abortTransaction(t)}>Abort<//>`,
     },
   ];
   return html`
