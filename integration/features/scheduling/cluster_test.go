@@ -124,7 +124,7 @@ func TestQoS2PublishThatIsRepeatedAfterItsTimeIsStoredOnce(t *testing.T) {
 	node.Kill()
 	harness.Must(t, node.Run())
 	harness.Must(t, cluster.WaitHealthy(2*time.Minute))
-	time.Sleep(time.Until(due))
+	wait.For(wait.Within(t, 2*time.Minute), "the due time has passed", func() bool { return time.Now().After(due) })
 	publish(true)
 
 	wait.Equal(t, "waiting messages", 0, waiting(t, node.Addresses))
