@@ -94,9 +94,9 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 		})
 	}
 
-	// The log of an exchange stores a message whether or not a binding matches.
+	// The log of an exchange stores a message whether or not a binding matches. A queue that is skipped has matched.
 	isRouted := slices.ContainsFunc(info.Destinations, func(d api.RouteDestination) bool { return d.Kind != "exchange_log" })
-	if !isRouted && len(info.Subscriptions) == 0 && x.Refused == "" {
+	if !isRouted && len(x.Skipped) == 0 && len(info.Subscriptions) == 0 && x.Refused == "" {
 		info.Nearest = c.nearestBindings(req.VHost, &probe, x)
 	}
 	return &info, nil

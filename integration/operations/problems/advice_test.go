@@ -77,6 +77,10 @@ func declaring(queue string) request {
 	})
 }
 
+func binding(exchange, key string) request {
+	return overAMQP(func(ch *amqp.Channel) error { return ch.QueueBind("own", key, exchange, false, nil) })
+}
+
 // withClient returns the request of a command line of pub or sub, whose third word is the protocol.
 func withClient(line string) request {
 	return func(p patient) error {
@@ -92,16 +96,13 @@ func withClient(line string) request {
 
 func TestAdvisedRulesEndARefusal(t *testing.T) {
 	slow.Skip(t)
-	bind := overAMQP(func(ch *amqp.Channel) error {
-		return ch.QueueBind("own", "scooters.*.telemetry", "amq.topic", false, nil)
-	})
 
 	for name, c := range map[string]struct {
 		try     request
 		refusal string   // what the client is told first
 		rules   []string // the ends of the advised commands, in order
 	}{
-		"bind":               {bind, "read access to exchange 'amq.topic'", []string{"read exchange amq.topic"}},
+		"bind":               {binding("amq.direct", "a"), "read access to exchange", []string{"read exchange amq.direct"}},
 		"declare":            {declaring("new"), "configure access to queue 'new'", []string{"configure queue new"}},
 		"hostile name":       {declaring("-x; id"), "configure access", []string{"configure queue '-x; id'"}},
 		"generated name":     {declaring(""), "configure access", []string{"configure queue amq.gen- --prefix"}},
@@ -131,6 +132,34 @@ func TestAdvisedRulesEndARefusal(t *testing.T) {
 			harness.Must(t, c.try(p))
 		})
 	}
+}
+
+func TestAdviceForABindingOpensOnlyItsMQTTTopics(t *testing.T) {
+	p := patient{harness.Start(t), t}
+	p.run("user create app secret", "queue create own", "rule allow app all queue own")
+	bind := binding("amq.topic", "scooters.*.telemetry")
+
+	advice := p.awaitAdvice("app read mqtt FILTER", func() { _ = bind(p) })
+	p.follow(strings.ReplaceAll(advice, "FILTER", "scooters/+/telemetry"))
+
+	harness.Must(t, bind(p))
+	if err := binding("amq.topic", "#")(p); err == nil {
+		t.Error("binding to every MQTT topic: got no error, want a refusal")
+	}
+}
+
+func TestAdvisedCommandTakesOverARouteWithItsSettings(t *testing.T) {
+	p := patient{harness.Start(t), t}
+	p.run(appUser, "permission set app .* .* .*", "topic create commands", "queue create failed",
+		"route set down commands dev/cmd --qos 2 --retain --dead-letter failed --run-as app", "permission set app ^$ ^$ ^$")
+	p.publish("commands", 1)
+
+	const want = "trivium route set down commands dev/cmd --qos=2 --retain=true --dead-letter=failed --tenant=/"
+	p.follow(p.awaitAdvice(want, nil))
+
+	wait.Value(t, "the route to continue", problemsAt(t, p.API()), func(list []problem) bool {
+		return !slices.ContainsFunc(list, func(found problem) bool { return found.Kind == "route" })
+	})
 }
 
 func TestAdviceNamesWhatDecidedIfNoRuleForOneNameHelps(t *testing.T) {
@@ -242,4 +271,16 @@ func TestAdvisedCommandTakesOverABindingWithArguments(t *testing.T) {
 	p.follow(await(t, p.API(), "binding", "error", "amq.headers").Advice)
 
 	awaitNone(t, p.API())
+}
+
+func TestExplainListsNoNearestBindingsIfADenialSkipsTheMatch(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, appUser, "permission set app .* .* .*", "queue create jobs", "binding create amq.fanout jobs",
+		"rule deny app write queue jobs")
+
+	out := run(t, b.Addresses, "explain --exchange amq.fanout key --as app")
+
+	if !strings.Contains(out, "Skipped jobs") || strings.Contains(out, "No binding matches") {
+		t.Errorf("explain: got %q, want the skipped queue and no nearest bindings", out)
+	}
 }

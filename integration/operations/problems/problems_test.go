@@ -157,7 +157,9 @@ func TestMissingNodesAndReplicas(t *testing.T) {
 	await(t, api, "missing_replica", "error", "node 2")
 
 	c.Nodes[2].Kill()
-	await(t, api, "no_quorum", "error", "the catalog")
+	if p := await(t, api, "no_quorum", "error", "the catalog"); !strings.Contains(p.Advice, "trivium recover") {
+		t.Errorf("without the catalog's quorum: got the advice %q, want it to name trivium recover", p.Advice)
+	}
 	await(t, api, "not_ready", "error", "majority")
 	wantStatus(t, c.Nodes[0].Addresses, 1, "no quorum")
 

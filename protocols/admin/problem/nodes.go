@@ -201,8 +201,10 @@ func missingNodes(cluster *kernel.ClusterStatus, answered []*statuspb.NodeFigure
 			p.Advice = "Empty its data directory and let it join again."
 		case n.State == kernel.NodeUnreachable:
 			p.Message = fmt.Sprintf("Node %s at %s is unreachable.", n.Name, n.Address)
-			p.Advice = "Start it, or check the network. If it is lost for good, run: " +
-				kernel.Command("", []string{"cluster", "remove"}, n.Name)
+			p.Advice = "Start it, or check the network."
+			if !catalogLacksQuorum(cluster) {
+				p.Advice += " If it is lost for good, run: " + kernel.Command("", []string{"cluster", "remove"}, n.Name)
+			}
 		case figuresOf(answered, n.Name) == nil:
 			p.Message = fmt.Sprintf("Node %s at %s does not answer.", n.Name, n.Address)
 			p.Advice = "Wait if it is starting. Otherwise see its log."

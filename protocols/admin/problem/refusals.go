@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -97,7 +98,7 @@ func (s *Service) describeRefusals(r *kernel.RecentRefusals) Problem {
 		Since:    r.First,
 		Title:    capitalized(fmt.Sprintf("%s %s", pluralOf(e.Operation), texts.title)),
 		Object:   cmp.Or(s.queueOrTopic(e.Tenant, e.Object), s.exchange(e.Tenant, e.Object)),
-		Advice:   cmp.Or(e.Advice, texts.advice),
+		Advice:   cmp.Or(narrowedAdvice(e), texts.advice),
 		user:     e.User,
 	}
 	what := fmt.Sprintf("It has happened %s.", counted(r.Count, "time"))
@@ -106,6 +107,21 @@ func (s *Service) describeRefusals(r *kernel.RecentRefusals) Problem {
 		p.Public = Text{what, texts.advice}
 	}
 	return p
+}
+
+// narrowedAdvice returns the advice of a refusal, unless its command would let the user read all of
+// kernel.ExchangeTopic, and so every MQTT topic. A rule for some MQTT topics also allows a binding. The refusal does not
+// have the binding's key, so the operator has to supply the filter.
+func narrowedAdvice(r *kernel.Refusal) string {
+	allowAll := kernel.Command(r.Tenant, []string{"rule", "allow"}, r.User, "read", "exchange", kernel.ExchangeTopic)
+	if r.Object != kernel.ExchangeTopic || !strings.HasSuffix(r.Advice, allowAll) {
+		return r.Advice
+	}
+
+	return "No rule gives the user read access to the exchange. A rule for the exchange would open every MQTT topic, " +
+		"so allow only the topics that the client binds, such as 'sensors/+/temp' for the key 'sensors.*.temp'. " +
+		"If this client should have them, replace FILTER and run: " +
+		kernel.Command(r.Tenant, []string{"rule", "allow"}, r.User, "read", "mqtt", "FILTER")
 }
 
 func refusalName(operation kernel.RefusedOperation, reason kernel.RefusalReason) string {

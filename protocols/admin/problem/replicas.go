@@ -22,8 +22,20 @@ const (
 	catchUpTime = 10 * time.Minute
 )
 
+// catalogLacksQuorum reports whether the catalog has no quorum. The cluster can then neither remove a node nor force
+// the quorum of a data group.
+func catalogLacksQuorum(cluster *kernel.ClusterStatus) bool {
+	return slices.ContainsFunc(cluster.Groups, func(g kernel.ClusterGroup) bool { return g.Group == 0 && !g.Quorum })
+}
+
 // missingQuorums finds the Raft groups without a quorum.
 func missingQuorums(cluster *kernel.ClusterStatus) (list []Problem) {
+	advice := "Start a majority of its nodes. If they are lost for good, see `trivium cluster force-quorum --help`."
+	if catalogLacksQuorum(cluster) {
+		advice = "Start a majority of its nodes. If a majority of the catalog's nodes is lost for good, " +
+			"see --force-new-cluster in `trivium recover --help`."
+	}
+
 	for _, g := range cluster.Groups {
 		if !g.Serves() || g.Quorum {
 			continue
@@ -38,7 +50,7 @@ func missingQuorums(cluster *kernel.ClusterStatus) (list []Problem) {
 			Object:   groupObject(g.Group),
 			Message: fmt.Sprintf("There is no quorum in %s, whose voters are the nodes %s. Its clients wait.",
 				name, strings.Join(g.Voters, ", ")),
-			Advice: "Start a majority of its nodes. If they are lost for good, see `trivium cluster force-quorum --help`.",
+			Advice: advice,
 			Public: Text{"A part of the cluster has no quorum. Its clients wait.", askOperator},
 		})
 	}

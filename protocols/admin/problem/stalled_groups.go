@@ -31,7 +31,9 @@ const (
 	failingCommitsAdvice = "Finish each batch within max.poll.interval.ms: lower max.poll.records, or raise the interval. " +
 		"Also check that the members stay connected, and that no other application uses the group's name."
 	failingRecordAdvice = "See the consumer's log for the record at which it fails, and correct the consumer. " +
-		"To skip the record, stop the consumers and move the offset with `trivium group rewind`."
+		"To skip the record, stop the consumers and move the offset of that partition alone, " +
+		"for example with `kafka-consumer-groups.sh --reset-offsets --topic TOPIC:PARTITION --to-offset OFFSET --execute`. " +
+		"Use `trivium group rewind --topic` only for a topic with one partition, because it moves all partitions to the same offset."
 )
 
 // stalledGroups returns a problem for each stalled group of a tenant. Each element of series describes one of the

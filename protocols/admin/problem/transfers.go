@@ -91,10 +91,26 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 			Public:   Text{fmt.Sprintf("Route '%s' is blocked.", r.Name), "See the cause with `trivium route describe`."},
 			Advice: takeOver(r.Owner,
 				"Remove the cause; the route then continues. If its user lacks a permission, take it over with ") +
-				"`trivium route set`.",
+				"your own permissions. To do that, run: " + setRouteCommand(r),
 		})
 	}
 	return list
+}
+
+// setRouteCommand returns the command that sets a route again as it is. It repeats every setting, because the command
+// resets those that it is not given.
+func setRouteCommand(r *kernel.TopicRoute) string {
+	words := []string{"route", "set", fmt.Sprintf("--qos=%d", r.QoS)}
+	if r.ToExchange {
+		words = append(words, "--exchange="+r.Exchange)
+	}
+	if r.Retain {
+		words = append(words, "--retain=true")
+	}
+	if r.DeadLetter != "" {
+		words = append(words, "--dead-letter="+r.DeadLetter)
+	}
+	return kernel.Command(r.Tenant, words, r.Name, r.Topic, r.Template)
 }
 
 // rejectingRoute describes a route that keeps rejecting records, and routes none.
@@ -150,8 +166,8 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 			Public: Text{fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), "See the cause with `trivium shovel describe`."},
 			Advice: takeOver(spec.Owner,
 				"Remove the cause; the shovel then continues. If its user lacks a permission, take it over with ") +
-				"`trivium shovel set`. For details, run: " + kernel.Command(spec.Tenant,
-				[]string{"shovel", "describe"}, spec.Name),
+				"`trivium shovel set`, and repeat all its settings, because that command replaces them. For details, run: " +
+				kernel.Command(spec.Tenant, []string{"shovel", "describe"}, spec.Name),
 		})
 	}
 	return list
