@@ -34,6 +34,7 @@ func TestUnmatchedOnlyWithoutOtherTargets(t *testing.T) {
 		if route.onlyInboxes() {
 			o.alone = true
 			o.discards = new(kernel.Discards)
+			o.unrouted = new(unroutedExample)
 		}
 
 		if _, err := p.send(route, &kernel.Record{}, o, 1); err != nil {
