@@ -262,7 +262,7 @@ func (w *wills) hold() (proceed func()) {
 }
 
 // TestPendingWillSurvivesTakeover checks that a will that is due but blocked is published
-// later, whatever the session's next connection does.
+// later, unless the session's next connection is still there with a will of its own on the same topic.
 func TestPendingWillSurvivesTakeover(t *testing.T) {
 	for name, next := range map[string]func(w *wills){
 		"without a will": func(w *wills) { w.client("c", false, time.Hour, 0, "") },
@@ -282,13 +282,19 @@ func TestPendingWillSurvivesTakeover(t *testing.T) {
 			detach(s, time.Hour)
 			next(w)
 			proceed()
-			w.want("will/c=1")
 
 			own := name == "with one" || name == "clean start"
+			if own {
+				wait.Equal(t, "wills that were discarded", 1, func() int { return int(w.b.Node.Discards.Count(kernel.DiscardWill)) })
+				w.want()
+			} else {
+				w.want("will/c=1")
+			}
+
 			if w.stored("c") != own {
 				t.Errorf("the will of the next connection is persisted: %v", !own)
 			}
-			wait.Equal(t, "the published will is deleted", 0, func() int { return len(storedSession(t, w.b, "c").Outbox) })
+			wait.Equal(t, "the pending will is deleted", 0, func() int { return len(storedSession(t, w.b, "c").Outbox) })
 		})
 	}
 }
