@@ -13,7 +13,7 @@ import (
 // writeOnlyClient may do anything except read the topics whose name ends in "secret".
 type writeOnlyClient struct{ authorizer }
 
-func (c writeOnlyClient) MayDo(op kernel.Operation, _, name string) bool {
+func (c writeOnlyClient) MayList(op kernel.Operation, _, name string) bool {
 	return op != kernel.OpRead || !strings.HasSuffix(name, "secret")
 }
 
