@@ -24,7 +24,7 @@ import (
 //
 //   - A response of any size fits, because each limit is checked before the response is added.
 //   - The small response to a request that is small or only reads never waits for another connection.
-//   - Whoever waits for the buffer holds none of the memory for decoding.
+//   - A request that waits for the buffer holds none of the memory for decoding.
 //   - The buffer drains. A client that keeps others waiting and does not read is evicted; see account.Watch.
 const (
 	// maxUnsent is the limit of one connection, in bytes.

@@ -112,7 +112,7 @@ func (c *Client) MayListByCluster(op kernel.Operation, kind, name string) bool {
 }
 
 // listingQuestions is how many questions one listing asks an access.Authorizer at once. One at a time, a listing of a few
-// hundred topics would outlast the timeouts of clients whenever the cached answers have expired.
+// hundred topics would exceed the timeouts of clients whenever the cached answers have expired.
 const listingQuestions = 4
 
 // describable removes the topics that the user may not describe from a list.
