@@ -50,7 +50,9 @@ func lateWill(w *sessionpb.Will) *retained.LateWill {
 // replacesWill reports whether the user who set w is connected with another will on the same topic. The new will reports
 // the next loss of the client, whereas w would follow what the client has published since its return.
 func (r *record) replacesWill(w *sessionpb.Will) bool {
-	if r.Attachment == nil || r.Will == nil || !bytes.Equal(r.Will.Topic, w.Topic) {
+	// The record may have been locked before this node learned that the process of the attachment has ended.
+	connected := r.Attachment != nil && !r.abandoned()
+	if !connected || r.Will == nil || !bytes.Equal(r.Will.Topic, w.Topic) {
 		return false
 	}
 	userOf := func(w *sessionpb.Will) string { return access.ParseSubject(string(w.Subject), r.tenant).User }
