@@ -78,18 +78,27 @@ const (
 type appender struct {
 	stop      <-chan struct{} // ends waits
 	pacing    Pacing
-	publisher *Publisher // whose appends these are; nil for other sources
-	// request is reused, so that an append does not allocate. The source sets its More, FailFast,
-	// Unconfirmed and Sequence.
-	request   datagroup.Append
-	rewritten *kernel.Record // allocated on first use
-	// uncounted is set while the current publish has Options.Sporadic and is not known to be stored.
+	publisher *Publisher         // whose appends these are; nil for other sources
+	sequence  datagroup.Sequence // of the ordered appends
+
+	request   datagroup.Append // reused, so that an append does not allocate
+	rewritten *kernel.Record   // allocated on first use
+}
+
+// appendOptions apply to all appends of one publish.
+type appendOptions struct {
+	more        bool   // see datagroup.Append.More
+	failFast    bool   // see datagroup.Append.FailFast
+	unconfirmed bool   // see datagroup.Append.Unconfirmed
+	ordered     bool   // see Options.Ordered
+	waiter      Waiter // may be nil
+	// uncounted is set while a publish with Options.Sporadic is not known to be stored.
 	uncounted *sporadicRate
 }
 
 // append makes one append, with the binding options of its target. An error means that nothing was
 // stored. Otherwise done gets the outcome.
-func (app *appender) append(a *Append, done kernel.Completion, token uint64) error {
+func (app *appender) append(opt *appendOptions, a *Append, done kernel.Completion, token uint64) error {
 	r := a.record
 	if a.rewrite != nil {
 		if app.rewritten == nil {
@@ -102,8 +111,8 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	if a.forLog {
 		done = logInboxOutcome{done}
 	}
-	if app.uncounted != nil {
-		done = app.countSporadic(a, done)
+	if opt.uncounted != nil {
+		done = opt.countSporadic(a, done)
 	}
 
 	req := &app.request
@@ -115,12 +124,19 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	req.Key = a.key
 	req.Transaction = a.transaction
 	req.Forward = a.forward
+	req.More = opt.more
+	req.FailFast = opt.failFast
+	req.Unconfirmed = opt.unconfirmed
+	req.Sequence = nil
+	if opt.ordered {
+		req.Sequence = &app.sequence
+	}
 
 	err := a.group.Append(req, done, token)
 	// Other publishers may have used the in-flight budget that this publisher waited for. The append then waits again
 	// instead of failing.
 	for app.mayRetry(err) {
-		if err = app.awaitRoom(a.group); err != nil {
+		if err = app.awaitRoom(opt, a.group); err != nil {
 			break
 		}
 		err = a.group.Append(req, done, token)
@@ -153,7 +169,7 @@ func (app *appender) mayRetry(err error) bool {
 }
 
 // awaitRoom waits until a data group can take an append, however slow its disk is.
-func (app *appender) awaitRoom(g datagroup.Group) error {
+func (app *appender) awaitRoom(opt *appendOptions, g datagroup.Group) error {
 	var since time.Time // the end of the first wait, so that a publish with room does not read the clock
 	for {
 		if err := g.Wait(app.stop); err == nil || !errors.Is(err, kernel.ErrBusy) {
@@ -168,17 +184,17 @@ func (app *appender) awaitRoom(g datagroup.Group) error {
 		} else if time.Since(since) >= kernel.LongWait {
 			app.publisher.recordLongWait()
 		}
-		if err := app.publisher.checkWaiting(); err != nil {
+		if err := app.publisher.checkWaiting(opt.waiter); err != nil {
 			return err
 		}
 	}
 }
 
 // pace waits before an append as app.pacing says.
-func (app *appender) pace(a *Append) error {
+func (app *appender) pace(opt *appendOptions, a *Append) error {
 	switch {
 	case app.pacing == InOrder:
-		return app.awaitRoom(a.group)
+		return app.awaitRoom(opt, a.group)
 	case app.pacing == Eager && a.location.IsProcess():
 		if err := a.group.Wait(app.stop); !errors.Is(err, kernel.ErrBusy) {
 			return err
@@ -189,16 +205,16 @@ func (app *appender) pace(a *Append) error {
 
 // appendAll makes each append a part of j, with its index as the token. A refusal is the outcome of
 // its part.
-func (app *appender) appendAll(list []Append, j *joint) {
+func (app *appender) appendAll(opt *appendOptions, list []Append, j *joint) {
 	var blocked error
 	for i := range list {
 		a, err := &list[i], blocked
 		if err == nil {
-			err = app.pace(a)
+			err = app.pace(opt, a)
 		}
 		j.Hold()
 		if err == nil {
-			err = app.append(a, j, uint64(i))
+			err = app.append(opt, a, j, uint64(i))
 		}
 		if err == nil {
 			continue
@@ -216,6 +232,6 @@ func (app *appender) appendAll(list []Append, j *joint) {
 func (a *appender) store(list []Append, finished func([]kernel.Result)) {
 	results := make([]kernel.Result, len(list))
 	j := &joint{to: &callback{func(kernel.Result) { finished(results) }}, pending: 1, results: results}
-	a.appendAll(list, j)
+	a.appendAll(&appendOptions{}, list, j)
 	j.Release()
 }

@@ -61,9 +61,7 @@ func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupI
 	batch := kernel.Batch(b.Bytes())
 	batch.SetMaxTimestamp(r.Timestamp, kt.Config.UsesLogAppendTime())
 
-	p.begin(Options{ID: id})
-	defer p.end()
-	return p.ToPartition(kt, PartitionOf(key, kt.Partitions), batch, token)
+	return p.AppendBatch(kt, PartitionOf(key, kt.Partitions), batch, BatchOptions{id: id}, token)
 }
 
 // BatchOptions are the options of AppendBatch.
@@ -74,6 +72,8 @@ type BatchOptions struct {
 	// More says that another batch for the same data group follows at once, so that both can share a commit. The caller
 	// must call EndBatches after its last batch.
 	More bool
+
+	id kernel.DedupID // of the one record of the batch; zero means none
 }
 
 // AppendBatch is ToPartition with options.
@@ -102,25 +102,28 @@ func (p *Publisher) AppendBatch(kt *kernel.Topic, partition int32, batch []byte,
 	if err := p.client.KeepForProducer(to.topic.Topic); err != nil {
 		return err
 	}
-	if err := p.awaitRoom(to.target.group); err != nil {
+	var pub publication
+	p.begin(&pub, &Options{ID: opt.id})
+	pub.append.more = opt.More
+	if err := p.awaitRoom(&pub.append, to.target.group); err != nil {
 		return err
 	}
 
 	var done kernel.Completion = p.sink
 	txn := opt.Transaction
-	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: p.opt.ID}, transaction: txn, forward: to.forward}
+	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: pub.ID}, transaction: txn, forward: to.forward}
 	if txn.Number != 0 {
 		a.target = &to.alone
 		a.forward = nil // whether to forward is decided at the transaction's marker
 	} else if len(to.copies)+len(to.live) > 0 {
 		for i := range to.copies {
-			if err := p.awaitRoom(to.copies[i].group); err != nil {
+			if err := p.awaitRoom(&pub.append, to.copies[i].group); err != nil {
 				return err
 			}
 		}
 		if p.copier == nil {
 			p.copier = &copier{sink: p.sink, copied: &p.s.copied, feed: p.s.newBatchFeed(p.tenant.Name(), p.origin, p.stop)}
-			p.copier.request.FailFast = p.request.FailFast
+			p.copier.failFast = p.failFast
 		}
 		copies := &batchCopy{
 			copier: p.copier,
@@ -129,21 +132,17 @@ func (p *Publisher) AppendBatch(kt *kernel.Topic, partition int32, batch []byte,
 			live:   to.live,
 			name:   name,
 			batch:  bytes.Clone(batch),
-			id:     p.opt.ID,
+			id:     pub.ID,
 		}
 
 		var retry bool
-		retry, done = p.checkRetry(&resolvedRoute{name: name, live: to.live}, copies)
+		retry, done = p.checkRetry(&pub, &resolvedRoute{name: name, live: to.live}, copies)
 		if retry {
 			copies.live = nil
 		}
 	}
 
-	p.request.Sequence = nil
-	p.request.More = opt.More
-	err := p.append(&a, done, token)
-	p.request.More = false
-	if err != nil {
+	if err := p.append(&pub.append, &a, done, token); err != nil {
 		return err
 	}
 
@@ -162,7 +161,8 @@ func (p *Publisher) AppendBatch(kt *kernel.Topic, partition int32, batch []byte,
 func (p *Publisher) EndBatches() {
 	for _, t := range p.expecting {
 		empty := Append{target: &target{group: t.group, location: t.location}}
-		_ = p.append(&empty, &callback{func(kernel.Result) {}}, 0) // after a failure, the leader's timer starts the commit
+		// After a failure, the leader's timer starts the commit.
+		_ = p.append(&appendOptions{failFast: p.failFast}, &empty, &callback{func(kernel.Result) {}}, 0)
 	}
 	p.expecting = slices.Delete(p.expecting, 0, len(p.expecting))
 }
@@ -318,6 +318,7 @@ type copier struct {
 	sink     *sink
 	copied   *copiedBatches
 	feed     *batchFeed // used by run
+	failFast bool       // see Publisher.FailFast
 
 	mu      sync.Mutex
 	queue   []*batchCopy // accepted by their partitions, in order
@@ -375,7 +376,7 @@ func (b *batchCopy) appendCopies() {
 
 	record.ClearProducer(b.batch)
 	j := &joint{to: outcome, token: b.token, pending: 1}
-	b.appendAll(b.feed.appends(b.to, b.name, b.batch, id), j)
+	b.appendAll(&appendOptions{failFast: b.failFast}, b.feed.appends(b.to, b.name, b.batch, id), j)
 	j.Release()
 }
 

@@ -147,7 +147,7 @@ func (o logInboxOutcome) Completed(token uint64, res kernel.Result) {
 
 // logReturned stores a mandatory message without matches in its exchange logs. returned is
 // kernel.PublishOptions.Returned. If it is nil, logReturned waits for the outcome.
-func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
+func (p *Publisher) logReturned(pub *publication, route *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
 	if route.logs.logged == 0 {
 		p.s.reportWithheld(route.logs.withheld)
 		p.observe(route, r)
@@ -156,7 +156,7 @@ func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned
 
 	if returned != nil {
 		j := &joint{to: p.sink, token: token, pending: 2} // one part for the logs, and one for the return to the client
-		if _, err := p.send(route, r, j, 0); err != nil {
+		if _, err := p.send(pub, route, r, j, 0); err != nil {
 			return err
 		}
 		*returned = j.Release
@@ -164,8 +164,8 @@ func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned
 	}
 
 	outcome := make(chan error, 1)
-	p.request.More = false
-	if _, err := p.send(route, r, &callback{func(res kernel.Result) { outcome <- res.Err }}, 0); err != nil {
+	pub.append.more = false
+	if _, err := p.send(pub, route, r, &callback{func(res kernel.Result) { outcome <- res.Err }}, 0); err != nil {
 		return err
 	}
 

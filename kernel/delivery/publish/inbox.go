@@ -150,24 +150,25 @@ func (o *inboxOutcome) Completed(token uint64, res kernel.Result) {
 	o.Completion.Completed(token, res)
 }
 
-// completion returns the Completion for the current publish. reason is the discard reason under which the message is
+// completion returns the Completion for a publish. reason is the discard reason under which the message is
 // counted if no inbox wants it and it has no other target. topic is empty unless the message goes to an MQTT topic.
 func (p *Publisher) completion(
+	pub *publication,
 	route *resolvedRoute,
 	traffic *exchangeCounters,
 	reason kernel.DiscardReason,
 	exchange, topic string,
 ) kernel.Completion {
 	var done kernel.Completion = p.sink
-	if p.opt.QoS2 != nil {
-		done = p.opt.QoS2
+	if pub.QoS2 != nil {
+		done = pub.QoS2
 	}
 	if len(route.inboxes) == 0 {
 		return done
 	}
 
 	var discards *kernel.Discards
-	alone := route.onlyInboxes() && !p.opt.Retain
+	alone := route.onlyInboxes() && !pub.Retain
 	if alone && !route.skips() && (reason == kernel.DiscardUnroutable || route.logs.logged == 0) {
 		discards = p.s.cfg.Discards
 	}

@@ -37,7 +37,7 @@ func TestUnmatchedOnlyWithoutOtherTargets(t *testing.T) {
 			o.unrouted = new(unroutedExample)
 		}
 
-		if _, err := p.send(route, &kernel.Record{}, o, 1); err != nil {
+		if _, err := p.send(&publication{}, route, &kernel.Record{}, o, 1); err != nil {
 			t.Fatal(err)
 		}
 		for i, g := range groups {

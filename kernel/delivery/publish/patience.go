@@ -18,9 +18,9 @@ func (p *Publisher) GiveUpAfter(patience time.Duration) *Publisher {
 
 // awaitRoomBriefly waits until a data group can take an append, or returns kernel.ErrBusy after the time set by
 // GiveUpAfter. It is for a publish that has stored nothing yet.
-func (p *Publisher) awaitRoomBriefly(g datagroup.Group) error {
+func (p *Publisher) awaitRoomBriefly(opt *appendOptions, g datagroup.Group) error {
 	if p.patience == 0 {
-		return p.awaitRoom(g)
+		return p.awaitRoom(opt, g)
 	}
 	if !g.Congested() {
 		return nil

@@ -10,8 +10,8 @@ import (
 // checkRetry reports whether this node has already confirmed a publish with the same topic name and deduplication ID.
 // If so, non-durable subscribers and the retained store have had the message. The second result is the Completion to
 // use in place of done.
-func (p *Publisher) checkRetry(route *resolvedRoute, done kernel.Completion) (retry bool, _ kernel.Completion) {
-	if p.opt.ID == (kernel.DedupID{}) || (len(route.live) == 0 && !p.opt.Retain) {
+func (p *Publisher) checkRetry(pub *publication, route *resolvedRoute, done kernel.Completion) (retry bool, _ kernel.Completion) {
+	if pub.ID == (kernel.DedupID{}) || (len(route.live) == 0 && !pub.Retain) {
 		return false, done
 	}
 	if p.class == quota.Essential { // a will's ID is the broker's own, and is unique only in its data group
@@ -19,10 +19,10 @@ func (p *Publisher) checkRetry(route *resolvedRoute, done kernel.Completion) (re
 	}
 
 	topic := retained.Key(retained.Scope(p.tenant), route.name)
-	if p.opt.Retain { // a separate key, because an earlier attempt without the flag has not retained the message
+	if pub.Retain { // a separate key, because an earlier attempt without the flag has not retained the message
 		topic = append(topic, 0)
 	}
-	key, now := duplicate.NewKey(topic, p.opt.ID), kernel.Millis()
+	key, now := duplicate.NewKey(topic, pub.ID), kernel.Millis()
 	if !p.s.confirmed.Admit(key, now) {
 		p.s.cfg.Discards.Add(kernel.DiscardDuplicate, 1, kernel.DiscardSource{})
 		return true, done

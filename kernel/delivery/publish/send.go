@@ -11,12 +11,18 @@ import (
 )
 
 // send stores a record in a route's targets and offers it to non-durable subscribers.
-func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Completion, token uint64) (matched int, err error) {
-	p.retry, done = p.checkRetry(route, done)
-	p.appends = route.appends(p.appends, p.s, r, p.opt.ID)
+func (p *Publisher) send(
+	pub *publication,
+	route *resolvedRoute,
+	r *kernel.Record,
+	done kernel.Completion,
+	token uint64,
+) (matched int, err error) {
+	pub.retry, done = p.checkRetry(pub, route, done)
+	p.appends = route.appends(p.appends, p.s, r, pub.ID)
 	awaitsNodes := route.reliableLink && p.sink.confirms && !transient.AtMostOnce(r)
 	// The appends come first, so that no subscriber receives a message whose publish is refused at once.
-	j, err := p.store(route, r, awaitsNodes, done, token)
+	j, err := p.store(pub, route, r, awaitsNodes, done, token)
 	appends := len(p.appends)
 	clear(p.appends)
 	p.appends = p.appends[:0]
@@ -26,18 +32,18 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 
 	p.counters.Received(1, len(r.Value))
 	if len(route.skipped) > 0 {
-		p.s.reportSkips(p.tenant.Name(), p.client.Identity().User, route, p.opt.Retain)
+		p.s.reportSkips(p.tenant.Name(), p.client.Identity().User, route, pub.Retain)
 	}
 	if len(route.logs.withheld) > 0 {
 		p.s.reportWithheld(route.logs.withheld)
 	}
 	// Non-durable subscribers cannot drop duplicates, so they do not get a resent or retried publish again.
-	if len(route.live)+len(route.replies) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
+	if len(route.live)+len(route.replies) > 0 && (pub.QoS2 == nil || !pub.QoS2.Repeat()) {
 		var receipt transient.Receipt
 		if awaitsNodes {
 			receipt = j
 		}
-		if !p.retry {
+		if !pub.retry {
 			p.message = kernel.TransientMessage{Name: route.name, Record: r, Origin: p.origin}
 			p.feeder.Feed(p.tenant.Name(), route.live, &p.message, receipt)
 			p.message = kernel.TransientMessage{}
@@ -55,7 +61,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 		done.Completed(token, kernel.Result{Offset: -1})
 		done.Flush()
 	}
-	if p.opt.QoS2 == nil {
+	if pub.QoS2 == nil {
 		p.sent++
 	}
 	return route.matched, nil
@@ -78,6 +84,7 @@ func (p *Publisher) observe(route *resolvedRoute, r *kernel.Record) {
 // store makes p.appends. If the publish has several parts, it returns their joint, which the caller must release.
 // awaitsNodes says that the confirm also waits for subscribers on other nodes, so store then always returns a joint.
 func (p *Publisher) store(
+	pub *publication,
 	route *resolvedRoute,
 	r *kernel.Record,
 	awaitsNodes bool,
@@ -85,28 +92,24 @@ func (p *Publisher) store(
 	token uint64,
 ) (*joint, error) {
 	if st := p.s.cfg.Quotas.Storage(p.tenant.Name()); st != nil {
-		if err := p.admitRecord(st, r); err != nil {
+		if err := p.admitRecord(pub, st, r); err != nil {
 			return nil, err
 		}
 	}
 
-	p.request.Sequence = nil
-	if p.opt.Ordered {
-		p.request.Sequence = &p.sequence
-	}
-	skipped, err := p.plan(route.name, r)
+	skipped, err := p.plan(pub, route.name, r)
 	if err == nil {
-		err = p.prepare(r, len(route.inboxes)+len(route.logs.inboxes) > 0)
+		err = p.prepare(pub, r, len(route.inboxes)+len(route.logs.inboxes) > 0)
 	}
 
 	switch {
 	case err != nil:
 		return nil, err
-	case len(p.appends) > 1 || p.opt.Retain || awaitsNodes || skipped:
-		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, inboxes: len(route.inboxes)}
-		return j, p.appendParts(j)
+	case len(p.appends) > 1 || pub.Retain || awaitsNodes || skipped:
+		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: pub.QoS2 != nil, inboxes: len(route.inboxes)}
+		return j, p.appendParts(pub, j)
 	case len(p.appends) == 1:
-		return nil, p.append(&p.appends[0], done, token)
+		return nil, p.append(&pub.append, &p.appends[0], done, token)
 	}
 	return nil, nil
 }
@@ -114,34 +117,34 @@ func (p *Publisher) store(
 // qos2Key returns the result of QoS2.Key for an append. If a split has made the route outdated, the append will be
 // passed on to other data groups, so QoS2.Key is called for those groups too. Later splits copy the state that the
 // session has prepared.
-func (p *Publisher) qos2Key(a *Append) (key kernel.IdempotencyKey, skip bool, err error) {
+func (p *Publisher) qos2Key(pub *publication, a *Append) (key kernel.IdempotencyKey, skip bool, err error) {
 	inbox := a.names != nil && !a.forLog
-	key, skip, err = p.opt.QoS2.Key(a.location, inbox)
+	key, skip, err = pub.QoS2.Key(a.location, inbox)
 	for _, loc := range p.s.cfg.Groups.MovedTo(a.location, a.set) {
 		if err == nil {
-			_, _, err = p.opt.QoS2.Key(loc, inbox)
+			_, _, err = pub.QoS2.Key(loc, inbox)
 		}
 	}
 	return key, skip, err
 }
 
-// plan applies the options of the current publish to p.appends. name is the message's topic name.
+// plan applies the options of pub to p.appends. name is the message's topic name.
 // skipped reports whether it left out an append that is already stored.
-func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error) {
-	if p.opt.Retain && !p.retry {
-		if err := p.planRetain(name, r); err != nil {
+func (p *Publisher) plan(pub *publication, name string, r *kernel.Record) (skipped bool, err error) {
+	if pub.Retain && !pub.retry {
+		if err := p.planRetain(pub, name, r); err != nil {
 			return false, err
 		}
 	}
-	if p.opt.QoS2 == nil && !p.atomic {
+	if pub.QoS2 == nil && !p.atomic {
 		return false, nil
 	}
 
 	kept := 0
 	for _, a := range p.appends {
 		id, skip := a.key.ID, false
-		if p.opt.QoS2 != nil {
-			a.key, skip, err = p.qos2Key(&a)
+		if pub.QoS2 != nil {
+			a.key, skip, err = p.qos2Key(pub, &a)
 			if err != nil {
 				return false, err
 			}
@@ -160,12 +163,12 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 
 // planRetain adds the write of the retained message to the append that goes to the home group, or adds such an append.
 // It moves that append to the front, so that nothing is stored if a direct call to the home group refuses it.
-func (p *Publisher) planRetain(name string, r *kernel.Record) error {
+func (p *Publisher) planRetain(pub *publication, name string, r *kernel.Record) error {
 	kept := r
-	if p.opt.WillTopic {
+	if pub.WillTopic {
 		kept = retained.WithWillOwner(r, p.origin)
-	} else if p.opt.LateWill != nil {
-		kept = p.opt.LateWill.Mark(r)
+	} else if pub.LateWill != nil {
+		kept = pub.LateWill.Mark(r)
 	}
 	put, err := retained.Put(p.tenant, name, kept)
 	if err != nil {
@@ -180,7 +183,7 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 		i = len(p.appends)
 		p.appends = append(p.appends, Append{
 			target: &target{location: home, group: p.s.cfg.Groups.Group(home)},
-			key:    kernel.IdempotencyKey{ID: p.opt.ID},
+			key:    kernel.IdempotencyKey{ID: pub.ID},
 		})
 	}
 	p.appends[0], p.appends[i] = p.appends[i], p.appends[0]
@@ -189,10 +192,10 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 }
 
 // prepare waits for in-flight budget, and refuses an atomic publish if one of its queues is full.
-func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
+func (p *Publisher) prepare(pub *publication, r *kernel.Record, hasInboxes bool) error {
 	for i := range p.appends {
 		a := &p.appends[i]
-		if err := p.awaitRoomBriefly(a.group); err != nil {
+		if err := p.awaitRoomBriefly(&pub.append, a.group); err != nil {
 			return err
 		}
 
@@ -216,11 +219,11 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 
 // checkWaiting returns an error if a publish must stop waiting for room. An alarm ends the wait, because
 // the client's acknowledgements may be what clears it.
-func (p *Publisher) checkWaiting() error {
-	if err := p.s.admit(p.stop); err != nil || p.opt.Waiter == nil {
+func (p *Publisher) checkWaiting(waiter Waiter) error {
+	if err := p.s.admit(p.stop); err != nil || waiter == nil {
 		return err
 	}
-	return p.opt.Waiter.StillWaiting()
+	return waiter.StillWaiting()
 }
 
 // checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it
@@ -246,21 +249,21 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 
 // appendParts makes p.appends as parts of j. If the first append is refused, nothing is stored and appendParts returns
 // the error. If a later append is refused, its error becomes the outcome of the publish.
-func (p *Publisher) appendParts(j *joint) error {
+func (p *Publisher) appendParts(pub *publication, j *joint) error {
 	rest := p.appends
 	if len(rest) > 0 && !j.stored {
 		j.Hold()
-		if err := p.append(&rest[0], j, 0); err != nil {
+		if err := p.append(&pub.append, &rest[0], j, 0); err != nil {
 			return err
 		}
 		rest = rest[1:]
 	}
 
-	p.appendAll(rest, j)
-	if p.opt.Retain {
+	p.appendAll(&pub.append, rest, j)
+	if pub.Retain {
 		j.barrier = &p.s.cfg.Transient.Retains
-		j.generation = p.generation
-		p.joined = true
+		j.generation = pub.generation
+		pub.joined = true
 	}
 	return nil
 }

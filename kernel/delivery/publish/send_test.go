@@ -71,7 +71,7 @@ func TestFanOutConfirmsAfterLastGroup(t *testing.T) {
 		b := &fakeGroup{}
 		got := &outcomes{}
 		p, route := fanOut(got, a, b)
-		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil {
+		if _, err := p.send(&publication{}, route, &kernel.Record{}, p.sink, 1); err != nil {
 			t.Fatal(err)
 		}
 		a.complete(kernel.Result{Err: tc.first})
@@ -100,12 +100,12 @@ func TestFanOutRefusals(t *testing.T) {
 	refuses := &fakeGroup{refusal: kernel.ErrBusy}
 	got := &outcomes{}
 	p, route := fanOut(got, refuses, accepts)
-	if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != refuses.refusal || accepts.done != nil {
+	if _, err := p.send(&publication{}, route, &kernel.Record{}, p.sink, 1); err != refuses.refusal || accepts.done != nil {
 		t.Errorf("refusal by the first group: got %v, appended %v; want the refusal and no append", err, accepts.done != nil)
 	}
 
 	p, route = fanOut(got, accepts, refuses)
-	if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil {
+	if _, err := p.send(&publication{}, route, &kernel.Record{}, p.sink, 1); err != nil {
 		t.Fatal(err)
 	}
 	accepts.complete(kernel.Result{})
@@ -117,7 +117,7 @@ func TestFanOutRefusals(t *testing.T) {
 func TestSendDoesNotAllocate(t *testing.T) {
 	p, route := fanOut(nil, &fakeGroup{})
 	r := &kernel.Record{}
-	if n := testing.AllocsPerRun(100, func() { _, _ = p.send(route, r, p.sink, 1) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { _, _ = p.send(&publication{}, route, r, p.sink, 1) }); n != 0 {
 		t.Errorf("a publish to one group made %v allocations, want 0", n)
 	}
 }
@@ -215,12 +215,12 @@ func TestImpatientPublishFailsWithoutEffect(t *testing.T) {
 		route.targets[0].group, route.targets[1].group = free, slow
 		p.GiveUpAfter(time.Second)
 
-		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); !errors.Is(err, kernel.ErrBusy) || free.done != nil {
+		if _, err := p.send(&publication{}, route, &kernel.Record{}, p.sink, 1); !errors.Is(err, kernel.ErrBusy) || free.done != nil {
 			t.Fatalf("got the error %v and an append=%v, want ErrBusy and none", err, free.done != nil)
 		}
 
 		time.AfterFunc(time.Second/2, func() { close(slow.room) })
-		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil || slow.done == nil {
+		if _, err := p.send(&publication{}, route, &kernel.Record{}, p.sink, 1); err != nil || slow.done == nil {
 			t.Errorf("after a shorter wait: got the error %v, want both appends made", err)
 		}
 	})
@@ -233,7 +233,7 @@ func TestPublishWaitsAgainIfOthersTakeTheRoom(t *testing.T) {
 		p.publisher = p
 		route.targets[0].group, route.targets[1].group = first, second
 
-		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil || second.done == nil {
+		if _, err := p.send(&publication{}, route, &kernel.Record{}, p.sink, 1); err != nil || second.done == nil {
 			t.Fatalf("got the error %v and the outcomes %v, want both appends made", err, got.flushed)
 		}
 		first.complete(kernel.Result{})

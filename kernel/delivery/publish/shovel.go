@@ -72,7 +72,9 @@ func (p *Publisher) ToQueue(name string, r *kernel.Record, token uint64) error {
 	if p.queue == nil || p.queue.key != name || p.queue.revision != table.Revision() {
 		p.queue = p.s.compile(table, routing.Match{Topics: []*routing.Topic{topic}}, name, name)
 	}
-	_, err := p.send(p.queue, r, p.sink, token)
+	var pub publication
+	p.begin(&pub, &Options{})
+	_, err := p.send(&pub, p.queue, r, p.sink, token)
 	return err
 }
 

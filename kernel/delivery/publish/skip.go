@@ -8,12 +8,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// unmatched reports whether the current publish counts as matching nothing: it has no destination other than exchange
-// logs, is not retained, and is not already counted as skipped or withheld.
-func (p *Publisher) unmatched(route *resolvedRoute) bool {
-	return route.matched == 0 && !p.opt.Retain && !route.skips()
-}
-
 // skips reports whether the message is kept from a destination, in which case it is counted as a discard for that
 // destination.
 func (route *resolvedRoute) skips() bool { return len(route.skipped) > 0 || len(route.withheld) > 0 }

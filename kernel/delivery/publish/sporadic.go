@@ -66,18 +66,18 @@ func (r *sporadicRate) advance(now time.Time) {
 	}
 }
 
-// countSporadic counts the current publish if the append a writes it to disk. It returns the Completion to use in place
+// countSporadic counts a publish if the append a writes it to disk. It returns the Completion to use in place
 // of done.
-func (app *appender) countSporadic(a *Append, done kernel.Completion) kernel.Completion {
+func (opt *appendOptions) countSporadic(a *Append, done kernel.Completion) kernel.Completion {
 	switch {
 	case a.record == nil || a.location.IsProcess():
 		return done
 	case a.names != nil: // only the leader of an inbox knows whether the message is stored
-		return sporadicOutcome{done, app.uncounted}
+		return sporadicOutcome{done, opt.uncounted}
 	}
 
-	app.uncounted.add(time.Now())
-	app.uncounted = nil
+	opt.uncounted.add(time.Now())
+	opt.uncounted = nil
 	return done
 }
 

@@ -57,9 +57,9 @@ func TestOnlySporadicPublishesThatReachTheDiskAreCounted(t *testing.T) {
 		"inbox that does not need to": {[]Append{inbox}, -1, 0},
 	} {
 		rate := new(sporadicRate)
-		app := appender{uncounted: rate}
-		for i := 0; i < len(c.appends) && app.uncounted != nil; i++ {
-			app.countSporadic(&c.appends[i], &callback{func(kernel.Result) {}}).Completed(0, kernel.Result{Offset: c.offset})
+		opt := appendOptions{uncounted: rate}
+		for i := 0; i < len(c.appends) && opt.uncounted != nil; i++ {
+			opt.countSporadic(&c.appends[i], &callback{func(kernel.Result) {}}).Completed(0, kernel.Result{Offset: c.offset})
 		}
 		if rate.current != c.want {
 			t.Errorf("%s: got %d counted publishes, want %d", name, rate.current, c.want)

@@ -18,10 +18,10 @@ func (p *Publisher) Essential() *Publisher {
 func (p *Publisher) Transfers() { p.class = quota.Transfer }
 
 // admitRecord applies a storage quota to p.appends of r. A record that is not stored always passes.
-func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
+func (p *Publisher) admitRecord(pub *publication, st *quota.Storage, r *kernel.Record) error {
 	copies := countCopies(p.appends)
-	deletesRetained := p.opt.Retain && len(r.Value) == 0
-	if p.opt.Retain && !deletesRetained {
+	deletesRetained := pub.Retain && len(r.Value) == 0
+	if pub.Retain && !deletesRetained {
 		copies++
 	}
 	if copies == 0 {
@@ -29,7 +29,7 @@ func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
 	}
 
 	class := p.class.ForCopies(copies)
-	mayBeStored := p.opt.QoS2 != nil && p.opt.QoS2.Repeat()
+	mayBeStored := pub.QoS2 != nil && pub.QoS2.Repeat()
 	if deletesRetained || mayBeStored {
 		class = max(class, quota.Essential)
 	}
