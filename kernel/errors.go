@@ -39,12 +39,17 @@ type Cause uint8
 
 // The causes. Most errors have none.
 const (
-	NoCause          Cause = iota
-	CauseQueueFull         // a queue has rejected a publish; see ErrQueueFull
-	CauseNoRoom            // a queue is at its length limit, so a publish was not tried
-	CauseBusy              // see ErrBusy
-	CauseMemoryQuota       // the tenant has used up its quota of memory
-	CauseNodeMemory        // the node has no more memory for the tenant
+	NoCause             Cause = iota
+	CauseQueueFull            // a queue has rejected a publish; see ErrQueueFull
+	CauseNoRoom               // a queue is at its length limit, so a publish was not tried
+	CauseBusy                 // see ErrBusy
+	CauseMemoryQuota          // the tenant has used up its quota of memory
+	CauseNodeMemory           // the node has no more memory for the tenant
+	CauseDenied               // a permission is missing, and the denial has been logged and counted
+	CauseUnanswered           // the service that decides about permissions has given no answer
+	CauseMoved                // the object has moved to another data group
+	CauseGone                 // the process that was called has ended
+	CauseWillSuperseded       // a later connection has retained its status before a postponed will was published
 )
 
 // Error is the type of all errors that clients may see.
@@ -92,20 +97,11 @@ func (e *Error) Error() string {
 	}
 }
 
-// Is lets errors.Is(err, &Error{Code: c}) match any error of code c. A target with a Cause matches
-// the errors with that cause, and other targets match equal errors. A target without a name matches every name.
+// Is lets errors.Is match an error against a target of the same Code and Cause, also if the error is a copy that came
+// from another node. A target without a Cause matches only itself, because the text of an error decides nothing.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
-	if !ok || t.Code != e.Code {
-		return false
-	}
-
-	onlyCode := t.Cause == NoCause && t.Object == "" && t.Detail == ""
-	sameKind := t.Object == e.Object && t.Detail == e.Detail
-	if t.Cause != NoCause {
-		sameKind = t.Cause == e.Cause
-	}
-	return onlyCode || (sameKind && (t.Name == "" || t.Name == e.Name))
+	return ok && t.Cause != NoCause && t.Cause == e.Cause && t.Code == e.Code
 }
 
 // Errorf makes an Error about an object.

@@ -43,10 +43,10 @@ var ErrNotLeader error = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "th
 // ErrMoved means that a split has moved what the request names to another data group, and that the
 // request had no effect. The call is not repeated; the caller must look up the new location. Compare it
 // with errors.Is.
-var ErrMoved error = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "it has moved to another data group"}
+var ErrMoved error = &kernel.Error{Code: kernel.CodeUnavailable, Cause: kernel.CauseMoved, Detail: "it has moved to another data group"}
 
 // ErrGone means that the process that was called has ended.
-var ErrGone error = &kernel.Error{Code: kernel.CodeDropped, Detail: "the node has restarted or left the cluster"}
+var ErrGone error = &kernel.Error{Code: kernel.CodeDropped, Cause: kernel.CauseGone, Detail: "the node has restarted or left the cluster"}
 
 // Cluster tells a Router where to send calls. It must be safe for concurrent use.
 type Cluster interface {

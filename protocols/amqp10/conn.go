@@ -56,7 +56,6 @@ type conn struct {
 	opened atomic.Bool                // the open frame was sent, so a close frame may follow
 	forced atomic.Pointer[wire.Error] // why the server has closed the connection
 
-	lastDenial         atomic.Pointer[error]
 	permissionsChanged atomic.Bool
 
 	// These are guarded by the lock of out. Only the reader changes sessions, so the reader may read that map without
@@ -249,12 +248,9 @@ func (c *conn) onPermissionsChanged() {
 	c.in.Interrupt()
 }
 
-// isDenial reports whether err is the kernel's latest refusal of a request for a missing permission. As in RabbitMQ,
-// such a refusal ends the session, which RabbitMQ's clients report as a security error.
-func (c *conn) isDenial(err error) bool {
-	last := c.lastDenial.Load()
-	return last != nil && errors.Is(err, *last)
-}
+// isDenial reports whether err refuses a request for a missing permission. As in RabbitMQ, such a refusal ends the
+// session, which RabbitMQ's clients report as a security error.
+func isDenial(err error) bool { return kernel.CauseOf(err) == kernel.CauseDenied }
 
 // release returns the unsettled messages to their queues and closes the kernel's connection.
 func (c *conn) release() {

@@ -260,7 +260,6 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 	client.WatchAlarms(c.gate.AlarmsChanged)
 	client.WatchOutage(c.onLongOutage)
 	client.WatchPermissions(c.onPermissionsChanged)
-	client.WatchDenials(func(_ string, err error) { c.lastDenial.Store(&err) })
 	listener.Authenticated(c.nc)
 	return nil
 }

@@ -194,7 +194,7 @@ func (c *conn) manage(r *request) (response, error) {
 	if err == nil {
 		return res, nil
 	}
-	if c.isDenial(err) {
+	if isDenial(err) {
 		return response{}, sessionError{asError(err)}
 	}
 

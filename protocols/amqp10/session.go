@@ -352,7 +352,7 @@ func (s *session) onAttach(fields wire.Value) error {
 	if s.c.closeIfUnanswered(err) {
 		return nil
 	}
-	if s.c.isDenial(err) {
+	if isDenial(err) {
 		s.end(asError(err))
 	} else {
 		s.refuse(&a, charge, asError(err))

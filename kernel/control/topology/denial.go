@@ -49,6 +49,7 @@ func (c *Client) refusal(d access.Decision) error {
 	}
 
 	err := c.refusalError(d)
+	err.Cause = kernel.CauseDenied
 	err.Advice = d.Advice(c.identity)
 	return &denial{error: err, permission: d.Need.Permission, reason: d.Rule.String(), byRule: d.Rule.Denies()}
 }

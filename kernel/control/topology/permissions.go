@@ -197,10 +197,9 @@ func (c *Client) AllowTag(tags ...string) error {
 		return nil
 	}
 	names := strings.Join(tags, " or ")
-	return c.denied(&denial{
-		error:      kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names),
-		permission: names,
-	})
+	err := kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names)
+	err.Cause = kernel.CauseDenied
+	return c.denied(&denial{error: err, permission: names})
 }
 
 // AllowTopic checks that the user may read everything that feeds a topic.

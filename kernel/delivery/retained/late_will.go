@@ -31,8 +31,11 @@ const (
 const statusMemory = time.Minute
 
 // ErrWillSuperseded is the reason for discarding a late will.
-var ErrWillSuperseded = kernel.NewError(kernel.CodePrecondition,
-	"the will was postponed, and a later connection has since retained its status on the topic")
+var ErrWillSuperseded = &kernel.Error{
+	Code:   kernel.CodePrecondition,
+	Cause:  kernel.CauseWillSuperseded,
+	Detail: "the will was postponed, and a later connection has since retained its status on the topic",
+}
 
 // WithWillOwner returns a shallow copy of r that is marked as the status of a connection.
 func WithWillOwner(r *kernel.Record, id kernel.ConnectionID) *kernel.Record {

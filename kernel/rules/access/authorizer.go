@@ -160,8 +160,11 @@ func (r *Rights) ForListing() *Rights {
 }
 
 // ErrUnanswered is the error of a request about which an Authorizer has given no answer.
-var ErrUnanswered = kernel.NewError(kernel.CodeUnavailable,
-	"cannot check a permission: the authentication service is unavailable")
+var ErrUnanswered = &kernel.Error{
+	Code:   kernel.CodeUnavailable,
+	Cause:  kernel.CauseUnanswered,
+	Detail: "cannot check a permission: the authentication service is unavailable",
+}
 
 // Err returns CodeUnavailable if r, or Rights that Other has returned, refused something only because an
 // Authorizer gave no answer. A caller that normally skips refused objects must then fail or retry instead.
