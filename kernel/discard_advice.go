@@ -25,7 +25,7 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardPublishFailed: "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
 	DiscardWill:          "Remove the cause, which the log gives, such as a full queue or a missing permission.",
 	DiscardDelayed:       "Keep the exchange and a bound queue with room until the delayed messages are due.",
-	DiscardRouteFailed:   "See the latest rejection with `trivium route describe`, and set the route again with --dead-letter.",
+	DiscardRouteFailed:   "See the latest rejection with `trivium route describe`, and correct the producer or the route's template.",
 	DiscardUnreachable:   "Check the network between the nodes, or use persistent sessions and durable queues.",
 	DiscardLost:          "Restore a backup if the messages are needed.",
 	DiscardCorrupt:       "The messages match their checksums but cannot be decoded. See the node's log, and check their publisher.",

@@ -86,6 +86,9 @@ func (s *Service) describeDiscards(d *kernel.RecentDiscards) Problem {
 	if d.Reason == kernel.DiscardSessionBacklog && from.Client != "" {
 		p.Object = Object{SessionObject, from.Client}
 	}
+	if d.Reason == kernel.DiscardRouteFailed {
+		p.Advice += s.keepRejectedAdvice(from)
+	}
 
 	what := fmt.Sprintf("%s: %s.", messages(d.Count), d.Reason.Warning())
 	topicLabel := "topic"

@@ -113,6 +113,26 @@ func setRouteCommand(r *kernel.TopicRoute) string {
 	return kernel.Command(r.Tenant, words, r.Name, r.Topic, r.Template)
 }
 
+// keepRejectedAdvice returns the sentence that gives a dead-letter queue to the route that has discarded a record, after a
+// space. It returns "" if the route has been deleted, or has such a queue.
+func (s *Service) keepRejectedAdvice(from *kernel.DiscardSource) (advice string) {
+	tenant, ok := s.broker.View.Tenant(from.Tenant)
+	if !ok {
+		return ""
+	}
+
+	tenant.Routes().Each(func(g *catalog.ShareGroup) {
+		if g.Address.Group != from.Queue || g.Route.DeadLetter != "" {
+			return
+		}
+		route := *g.Route
+		route.DeadLetter = route.Name + ".failed"
+		advice = " To keep such records in a queue, and to make the route use your own permissions, run: " +
+			kernel.Command(route.Tenant, []string{"queue", "create"}, route.DeadLetter) + " && " + setRouteCommand(&route)
+	})
+	return advice
+}
+
 // rejectingRoute describes a route that keeps rejecting records, and routes none.
 func rejectingRoute(r *kernel.TopicRoute, stats *statuspb.Route) Problem {
 	summary := fmt.Sprintf("Route '%s' rejects all records.", r.Name)
