@@ -45,8 +45,12 @@ func snapshot(t *testing.T, b *broker.Broker) string {
 		add("policy", p)
 	}
 	for _, tenant := range b.View.Tenants() {
-		tenant.Table().Exchanges(func(x kernel.Exchange) { add("exchange", x) })
-		tenant.Table().AllBindings(func(bd kernel.Binding) { add("binding", bd) })
+		tenant.Table().Exchanges(func(x kernel.Exchange) {
+			add("exchange", x)
+			for _, binding := range tenant.Table().BindingsFrom(x.Name) {
+				add("binding", binding)
+			}
+		})
 	}
 
 	location := kernel.Location{Group: 1}

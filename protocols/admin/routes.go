@@ -35,6 +35,7 @@ func (s *Server) newRouter() *rest.Router[*caller] {
 		Log:      s.cfg.Log,
 	})
 	addOperations(r)
+	r.MustBeComplete()
 	return r
 }
 

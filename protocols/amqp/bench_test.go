@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -68,7 +69,7 @@ var benchProps = wire.Properties{
 func BenchmarkPublishConfirm(b *testing.B) {
 	var stream []byte
 	for range 512 {
-		stream = wire.AppendPublish(stream, 1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"},
+		stream = amqptest.AppendPublish(stream, 1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"},
 			&benchProps, make([]byte, 100), DefaultFrameMax)
 	}
 

@@ -63,7 +63,7 @@ func TestConfirmsCoalesce(t *testing.T) {
 	n.mu.Unlock()
 	var burst []byte
 	for range 50 {
-		burst = wire.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("x"), 4096)
+		burst = amqptest.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("x"), 4096)
 	}
 	r.Write(burst)
 
@@ -71,7 +71,7 @@ func TestConfirmsCoalesce(t *testing.T) {
 	for _, done := range n.held {
 		done(nil)
 	}
-	r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true},
+	r.Write(amqptest.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true},
 		&wire.Properties{}, []byte("back"), 4096))
 	m, body, err := r.Next()
 
@@ -89,7 +89,7 @@ func TestDiscardAfterChannelClose(t *testing.T) {
 	r := rawOpen(t, addr, 0)
 	r.Send(1, &wire.QueueDeclare{Queue: "q"})
 	amqptest.Want[wire.QueueDeclareOk](r)
-	late := wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("late"), 4096)
+	late := amqptest.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("late"), 4096)
 	r.Write(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), late, late, methodFrame(&wire.QueueDelete{Queue: "q"})))
 
 	if m := amqptest.Want[wire.ChannelClose](r); m.ReplyCode != 406 || m.ClassID != 60 || m.MethodID != 80 {
@@ -135,7 +135,7 @@ func TestContentInPieces(t *testing.T) {
 	bodies := [2][]byte{bytes.Repeat([]byte("a"), 10_000), bytes.Repeat([]byte("b"), 10_000)}
 	var streams [2][]byte
 	for i := range streams {
-		streams[i] = wire.AppendPublish(nil, uint16(i+1), &wire.BasicPublish{RoutingKey: "q"}, props, bodies[i], 4096)
+		streams[i] = amqptest.AppendPublish(nil, uint16(i+1), &wire.BasicPublish{RoutingKey: "q"}, props, bodies[i], 4096)
 	}
 	frames := [2]*wire.FrameReader{
 		wire.NewFrameReader(bytes.NewReader(streams[0]), 4096),
@@ -200,7 +200,7 @@ func TestPublishNotStored(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	n.refuse = kernel.NewError(kernel.CodeUnavailable, "no leader")
 	r := rawOpen(t, addr, 0)
-	r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
+	r.Write(amqptest.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
 	if m := amqptest.Want[wire.ConnectionClose](r); m.ReplyCode != 506 ||
 		m.ReplyText != "RESOURCE_ERROR - the message was not stored: no leader" {
 		t.Errorf("connection.close = %+v, want 506 with the reason", m)
@@ -215,7 +215,7 @@ func TestLowDisk(t *testing.T) {
 
 	r := rawOpen(t, addr, 0)
 	publish := func() {
-		r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
+		r.Write(amqptest.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
 	}
 	r.Send(1, &wire.ConfirmSelect{})
 	amqptest.Want[wire.ConfirmSelectOk](r)
@@ -257,7 +257,7 @@ func TestAcksCoalesce(t *testing.T) {
 	amqptest.Want[wire.BasicConsumeOk](r)
 	var burst, acks []byte
 	for i := range 200 {
-		burst = wire.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096)
+		burst = amqptest.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096)
 		if i < 100 {
 			acks = wire.AppendMethod(acks, 1, &wire.BasicAck{DeliveryTag: uint64(i + 1)})
 		}

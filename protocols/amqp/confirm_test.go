@@ -79,7 +79,7 @@ func TestConfirmsDoNotSpan(t *testing.T) {
 }
 
 func publishRaw(r *amqptest.Client, exchange, key string) {
-	r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &wire.Properties{}, nil, 4096))
+	r.Write(amqptest.AppendPublish(nil, 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &wire.Properties{}, nil, 4096))
 }
 
 // A publish to a missing exchange closes the channel, with and without confirms, whether or

@@ -134,7 +134,7 @@ func TestReplyNameOfHeldPublish(t *testing.T) {
 		name := n.replyName()
 		n.alarm(true)
 		p := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue)}
-		r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &p, []byte("m"), DefaultFrameMax))
+		r.Write(amqptest.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &p, []byte("m"), DefaultFrameMax))
 		r.Send(1, &wire.BasicCancel{ConsumerTag: "tag"})
 		amqptest.Want[wire.BasicCancelOk](r)
 		n.alarm(false)

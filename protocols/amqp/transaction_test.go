@@ -21,7 +21,7 @@ func TestCommitDuringAlarm(t *testing.T) {
 			r.Send(1, &wire.TxSelect{})
 			amqptest.Want[wire.TxSelectOk](r)
 			n.alarm(true)
-			r.Write(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"},
+			r.Write(amqptest.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"},
 				&wire.Properties{}, []byte("m"), DefaultFrameMax))
 			r.Send(1, &wire.TxCommit{})
 			r.Send(2, &wire.ChannelOpen{})

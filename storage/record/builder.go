@@ -54,10 +54,6 @@ func (b *Builder) SetProducer(id int64, epoch int16, baseSequence int32) {
 // The codec bits are ignored: a Builder does not compress.
 func (b *Builder) SetAttributes(bits int16) { b.attributes = bits &^ AttrCodecMask }
 
-// SetLastOffsetDelta extends the batch to offset base+delta, for a compacted batch whose
-// last records were removed. It never shortens the batch.
-func (b *Builder) SetLastOffsetDelta(delta int32) { b.next = max(b.next, delta+1) }
-
 // Append encodes r and returns its offset delta. It does not retain r.
 func (b *Builder) Append(r *Record) (delta int32) {
 	delta = b.next

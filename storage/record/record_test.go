@@ -306,7 +306,7 @@ func TestAppendViewKeepsOffsets(t *testing.T) {
 		}
 	}
 
-	b.SetLastOffsetDelta(2)
+	b.next = 3 // the last record was removed
 	out := b.Finish(nil)
 	Stamp(out, 10, 0)
 	if Count(out) != 1 || LastOffset(out) != 12 {

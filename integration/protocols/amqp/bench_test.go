@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -79,7 +80,7 @@ func BenchmarkConfirmed(b *testing.B) {
 	b.ResetTimer()
 	for known < uint64(b.N) {
 		for sent < uint64(b.N) && sent-known < window {
-			l.out = wire.AppendPublish(l.out, 1, publish, props, body, 131072)
+			l.out = amqptest.AppendPublish(l.out, 1, publish, props, body, 131072)
 			sent++
 		}
 		l.flush()
@@ -105,7 +106,7 @@ func BenchmarkConsume(b *testing.B) {
 	props := &wire.Properties{Flags: wire.HasDeliveryMode, DeliveryMode: 2}
 	body := make([]byte, 100)
 	for i := range b.N {
-		l.out = wire.AppendPublish(l.out, 1, &wire.BasicPublish{RoutingKey: q}, props, body, 131072)
+		l.out = amqptest.AppendPublish(l.out, 1, &wire.BasicPublish{RoutingKey: q}, props, body, 131072)
 		if i%100 == 99 {
 			l.flush()
 		}
@@ -169,7 +170,7 @@ func (l *lean) commitBatches(q string, n, batch int) {
 	l.call(1, &wire.TxSelect{})
 	for ; n > 0; n -= batch {
 		for range min(n, batch) {
-			l.out = wire.AppendPublish(l.out, 1, publish, props, body, 131072)
+			l.out = amqptest.AppendPublish(l.out, 1, publish, props, body, 131072)
 		}
 		if m := l.call(1, &wire.TxCommit{}); m.ID() != wire.IDTxCommitOk {
 			l.b.Fatalf("got %+v, want tx.commit-ok", m)

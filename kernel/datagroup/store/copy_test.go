@@ -15,18 +15,34 @@ import (
 // wideGap is a gap that no loop over its offsets would cross.
 const wideGap = 1 << 40
 
+// compactedBatch returns a batch that spans from the first of the offsets to last, and has records only at the offsets.
+// The number of a record is its offset.
+func compactedBatch(t *testing.T, last int64, offsets ...int64) []byte {
+	t.Helper()
+	var b record.Builder
+	for _, offset := range slices.Compact(append(slices.Clone(offsets), last)) {
+		var single record.Builder
+		single.Append(numbered(uint64(offset)))
+
+		var it record.Iter
+		must(t, it.Reset(single.Bytes(), nil))
+		it.Next()
+		b.AppendView(it.View(), int32(offset-offsets[0]))
+	}
+	batch := b.Bytes()
+	record.Stamp(batch, offsets[0], 0)
+
+	var filter record.Filter
+	batch, _, err := filter.Apply(batch, 0, func(v *record.View) bool { return slices.Contains(offsets, v.Offset) })
+	must(t, err)
+	return batch
+}
+
 // copyRange copies a range with one batch for each list of offsets. The number of a record is its offset.
 func copyRange(t *testing.T, g *Replica, id PartitionID, c Copy, batches ...[]int64) CopyPosition {
 	t.Helper()
 	for _, offsets := range batches {
-		var b record.Builder
-		for _, offset := range offsets {
-			b.SetLastOffsetDelta(int32(offset-offsets[0]) - 1)
-			b.Append(numbered(uint64(offset)))
-		}
-		batch := b.Bytes()
-		record.Stamp(batch, offsets[0], 0)
-		c.Batches = append(c.Batches, batch...)
+		c.Batches = append(c.Batches, compactedBatch(t, offsets[len(offsets)-1], offsets...)...)
 	}
 
 	p := openPartition(t, g, id)

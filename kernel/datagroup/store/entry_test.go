@@ -20,7 +20,7 @@ func newVolatileLog() *log.Log { return log.NewVolatile() }
 func TestEntryRoundTrip(t *testing.T) {
 	h := entry.Header{Time: 1_700_000_000_000, Boot: 1 << 63, Counter: 5, Term: 9}
 	data := h.Append(nil)
-	data = entry.AppendBatchSection(data, []PartitionID{1, 300}, []byte("batch"))
+	data = appendBatchSection(data, []PartitionID{1, 300}, []byte("batch"))
 	data = entry.AppendSettlementSection(data, 7, 300, []byte("settlement"))
 	data = entry.AppendTrimSection(data, 300, 1<<40)
 	data = entry.AppendCommandSection(data, []byte("command"))
@@ -90,7 +90,7 @@ func FuzzApply(f *testing.F) {
 	var b record.Builder
 	b.SetProducer(1, 1, 0)
 	b.Append(numbered(1))
-	f.Add(entry.AppendBatchSection(h, []PartitionID{1, 2}, b.Bytes()))
+	f.Add(appendBatchSection(h, []PartitionID{1, 2}, b.Bytes()))
 	f.Add(entry.AppendCommandSection(h, fsm.CreatePartitionsCommand(topicN(2), []PartitionSpec{{Index: 3}}, 1)))
 	f.Add(entry.AppendCommandSection(h, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1)}, 1)))
 	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), PartitionSpec{}.Retention, 1)))
@@ -99,9 +99,9 @@ func FuzzApply(f *testing.F) {
 	f.Add(entry.AppendCommandSection(h, fsm.SetOwnerCommand(1, true)))
 	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), fsm.FlushCommand()))
 	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
-	f.Add(entry.AppendBatchSection(entry.AppendQoS2Section(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}),
+	f.Add(appendBatchSection(entry.AppendQoS2Section(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}),
 		[]PartitionID{1}, b.Bytes()))
-	f.Add(entry.AppendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
+	f.Add(appendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := newStepped(t)
@@ -121,7 +121,7 @@ func FuzzState(f *testing.F) {
 	state = codec.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
 	f.Add(append(state, 1, 1, 1, 7, 1, 0, 0, 0, 0, 0, 0))
-	s.fsm.DedupIDs().Seen(1, kernel.NewDedupID([]byte("a")), 1)
+	s.fsm.DedupIDs.Seen(1, kernel.NewDedupID([]byte("a")), 1)
 	noted := codec.AppendBytes(nil, s.fsm.Snapshot().AppendTo(nil))
 	f.Add(append(codec.AppendBytes(noted, manifest.Append(nil)), 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -142,4 +142,8 @@ func FuzzState(f *testing.F) {
 			}
 		}
 	})
+}
+
+func appendBatchSection(dst []byte, targets []PartitionID, batch []byte) []byte {
+	return append(entry.AppendBatchPrefix(dst, targets, len(batch)), batch...)
 }

@@ -45,7 +45,7 @@ type replica struct{ *Replica }
 func newModelReplica() replica {
 	g := newReplica(Config{Shards: 1, Boot: 1})
 	g.fsm.SetLog(newVolatileLog())
-	g.fsm.DedupIDs().MaxPerPartition = modelIDs
+	g.fsm.DedupIDs.MaxPerPartition = modelIDs
 	return replica{g}
 }
 
@@ -110,7 +110,7 @@ func (h *idHistory) publish() {
 
 		var b record.Builder
 		b.Append(numbered(1))
-		sections = entry.AppendBatchSection(entry.AppendIDSection(sections, id), targets, b.Bytes())
+		sections = appendBatchSection(entry.AppendIDSection(sections, id), targets, b.Bytes())
 	}
 	h.entry(sections)
 }

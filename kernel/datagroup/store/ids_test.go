@@ -62,7 +62,7 @@ func TestDedup(t *testing.T) {
 		}
 
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
-		if table := g.fsm.DedupIDs(); table.Len != 0 || len(table.Snapshot()) != 0 {
+		if table := &g.fsm.DedupIDs; table.Len != 0 || len(table.Snapshot()) != 0 {
 			t.Errorf("%d IDs remain after DropTopic, want empty deduplication state", table.Len)
 		}
 	})
@@ -200,7 +200,7 @@ func TestDedupWindow(t *testing.T) {
 // partition does not evict the IDs of others.
 func TestDedupBounds(t *testing.T) {
 	s := newStepped(t)
-	table := s.fsm.DedupIDs()
+	table := &s.fsm.DedupIDs
 	table.MaxPerPartition, table.MaxTotal = 100, 150
 	parts := s.topic(t, 3)
 	send := func(part PartitionID, id string, stored bool) {

@@ -30,7 +30,7 @@ func applyAt(g *Replica, ms int64, command []byte) {
 	} else {
 		var b record.Builder
 		b.Append(numbered(1))
-		data = entry.AppendBatchSection(data, []PartitionID{1}, b.Bytes())
+		data = appendBatchSection(data, []PartitionID{1}, b.Bytes())
 	}
 	g.fsm.Apply([]raftgroup.Entry{{Index: g.fsm.Index() + 1, Term: 1, Data: data}})
 }

@@ -357,12 +357,8 @@ func TestBatchWithGapAndControlRecord(t *testing.T) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
 
+		must(t, g.AppendBatch(parts[0], compactedBatch(t, 4, 0, 1), a, 1))
 		var b record.Builder
-		b.Append(numbered(0))
-		b.Append(numbered(1))
-		b.SetLastOffsetDelta(4) // 2, 3 and 4 were compacted away
-		must(t, g.AppendBatch(parts[0], b.Bytes(), a, 1))
-		b.Reset()
 		b.SetAttributes(record.AttrControl)
 		b.Append(numbered(99))
 		must(t, g.AppendBatch(parts[0], b.Bytes(), a, 2))

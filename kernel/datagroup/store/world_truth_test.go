@@ -205,7 +205,7 @@ func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 			if t.w.disks != nil && r.Body[0] == fsm.CancelMergeCommand(0)[0] {
 				t.w.disks.cancelled++
 			}
-			t.w.withdrawalCommitted(d, fsm.WithdrawnGroup(r.Body))
+			t.w.withdrawalCommitted(d, withdrawnGroup(r.Body))
 			if id := fsm.SplitGroup(l.Data); id != 0 && r.Term == l.Term {
 				t.w.splitCommitted(d, id, l)
 			}
@@ -411,4 +411,13 @@ func (t *truth) confirm(s *worldMessage) {
 	if s.confirmed == 0 {
 		s.confirmed = t.event()
 	}
+}
+
+// withdrawnGroup returns the argument of a fsm.WithdrawSplitCommand, or 0 for another command.
+func withdrawnGroup(command []byte) uint32 {
+	var c storepb.WithdrawSplit
+	if command[0] != fsm.WithdrawSplitCommand(0)[0] || proto.Unmarshal(command[1:], &c) != nil {
+		return 0
+	}
+	return c.Group
 }

@@ -2,6 +2,7 @@ package metacache
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,8 +36,14 @@ func dump(v *View) string {
 			fmt.Fprintf(&b, "%p %d %v\n", rt.Topic, rt.Created, rt.Subscribed)
 		})
 
-		table.AllBindings(func(bd kernel.Binding) { fmt.Fprintln(&b, bd) })
 		table.Exchanges(func(x kernel.Exchange) {
+			var bindings []string
+			for _, binding := range table.BindingsFrom(x.Name) {
+				bindings = append(bindings, fmt.Sprint(binding))
+			}
+			slices.Sort(bindings)
+			fmt.Fprintln(&b, bindings)
+
 			var m routing.Match
 			table.Route(&m, x.Name, &routing.Message{Key: "k"}) // shows the alternate exchange
 			fmt.Fprintln(&b, x, len(m.Topics))

@@ -285,12 +285,6 @@ func (t *Table) HasBinding(b kernel.Binding) bool { return t.targets.Has(binding
 // Bindings returns how many bindings there are.
 func (t *Table) Bindings() int { return t.bindings }
 
-// AllBindings calls fn for the bindings: those to exchanges, then those to
-// queues, by target and exchange.
-func (t *Table) AllBindings(fn func(kernel.Binding)) {
-	t.targets.Each(func(b *edge) { fn(b.Binding) })
-}
-
 // BindingsOf returns the bindings to a queue, by exchange.
 func (t *Table) BindingsOf(queue string) []kernel.Binding { return t.bindingsOf(queue) }
 

@@ -373,7 +373,7 @@ func compare(t *rapid.T, table *Table, m *model) {
 	}
 
 	all := 0
-	table.AllBindings(func(kernel.Binding) { all++ })
+	table.targets.Each(func(*edge) { all++ })
 	if table.Bindings() != len(m.bindings) || all != len(m.bindings) || table.Len() != len(m.topics) {
 		t.Fatalf("%d bindings, %d listed, and %d topics, want %d and %d",
 			table.Bindings(), all, table.Len(), len(m.bindings), len(m.topics))

@@ -161,15 +161,14 @@ func (router *Router[C]) resource(path string) *resource[C] {
 	return res
 }
 
-// Unhandled returns the routes of the declared operations that have no handler.
-func (router *Router[C]) Unhandled() (routes []string) {
+// MustBeComplete panics if a declared operation has no handler, as Handle does if one has two.
+func (router *Router[C]) MustBeComplete() {
 	for _, d := range api.Declarations() {
 		handles := func(r *resource[C]) bool { return r.path == d.Paths()[0] && r.methods[d.Method()] != nil }
 		if !slices.ContainsFunc(router.resources, handles) {
-			routes = append(routes, d.Route)
+			panic(fmt.Sprintf("%s has no handler", d.Route))
 		}
 	}
-	return routes
 }
 
 // maxSegments exceeds the length of every path.

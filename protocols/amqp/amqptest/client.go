@@ -126,3 +126,9 @@ func (c *Client) WantClosed() {
 		}
 	}
 }
+
+// AppendPublish appends all frames of one publish to b.
+func AppendPublish(b []byte, channel uint16, m *wire.BasicPublish, p *wire.Properties, body []byte, frameMax int) []byte {
+	b = wire.AppendMethod(b, channel, m)
+	return wire.AppendContent(b, channel, p, body, frameMax)
+}

@@ -179,9 +179,3 @@ func AppendContent(b []byte, channel uint16, p *Properties, body []byte, frameMa
 	}
 	return b
 }
-
-// AppendPublish appends all frames of one publish.
-func AppendPublish(b []byte, channel uint16, m *BasicPublish, p *Properties, body []byte, frameMax int) []byte {
-	b = AppendMethod(b, channel, m)
-	return AppendContent(b, channel, p, body, frameMax)
-}

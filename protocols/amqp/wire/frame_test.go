@@ -66,7 +66,8 @@ func TestFrameStream(t *testing.T) {
 	for i := range 200 {
 		body := bytes.Repeat([]byte{byte(i)}, i*i%5000)
 		m := &BasicPublish{Exchange: "e", RoutingKey: strings.Repeat("k", i)}
-		stream = AppendPublish(stream, uint16(i+1), m, &Properties{}, body, 4096)
+		stream = AppendMethod(stream, uint16(i+1), m)
+		stream = AppendContent(stream, uint16(i+1), &Properties{}, body, 4096)
 		stream = AppendHeartbeat(stream)
 		want = append(want, body)
 	}

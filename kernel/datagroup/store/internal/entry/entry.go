@@ -81,10 +81,6 @@ func (h Header) Append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, h.Term)
 }
 
-func AppendBatchSection(dst []byte, targets []PartitionID, batch []byte) []byte {
-	return append(AppendBatchPrefix(dst, targets, len(batch)), batch...)
-}
-
 // AppendBatchPrefix appends the part of a batch section that precedes a batch of size bytes.
 func AppendBatchPrefix(dst []byte, targets []PartitionID, size int) []byte {
 	dst = append(dst, SectionBatch)
@@ -95,7 +91,7 @@ func AppendBatchPrefix(dst []byte, targets []PartitionID, size int) []byte {
 	return binary.AppendUvarint(dst, uint64(size))
 }
 
-// BatchSectionSize is an upper bound of what AppendBatchSection adds.
+// BatchSectionSize is an upper bound of the size of a batch section, with its prefix.
 func BatchSectionSize(targets, batch int) int {
 	return 1 + 5 + targets*binary.MaxVarintLen64 + 5 + batch
 }

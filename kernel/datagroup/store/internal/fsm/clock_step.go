@@ -62,7 +62,7 @@ func (m *Machine) advanceTime(now int64) {
 		m.touch(p) // its deadlines have changed
 	}
 
-	m.ids.Limit(now)
+	m.DedupIDs.Limit(now)
 	m.setTime(now)
 }
 

@@ -28,7 +28,7 @@ func TestFormatOfEntries(t *testing.T) {
 		}
 		return map[string][]byte{
 			"header":             entry.Header{Time: 1, Boot: 2, Counter: 3, Term: 4}.Append(nil),
-			"section batch":      entry.AppendBatchSection(nil, []PartitionID{1, 2}, []byte("batch")),
+			"section batch":      append(entry.AppendBatchPrefix(nil, []PartitionID{1, 2}, len("batch")), "batch"...),
 			"section settlement": entry.AppendSettlementSection(nil, 1, 2, []byte("settlement")),
 			"section command":    entry.AppendCommandSection(nil, []byte("command")),
 			"section trim":       entry.AppendTrimSection(nil, 1, 2),

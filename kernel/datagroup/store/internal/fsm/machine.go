@@ -64,7 +64,7 @@ type Machine struct {
 	transactional map[PartitionID]*Partition // partitions whose transactions field is set
 	forwarding    map[PartitionID]*Partition // partitions that may keep records for MQTT subscribers
 	packetIDs     packetIDTables
-	ids           dedup.IDTable
+	DedupIDs      dedup.IDTable
 	index         uint64       // last applied index
 	term          uint64       // of the last applied entry
 	time          int64        // log time; see advanceTime
@@ -109,7 +109,7 @@ func New(cfg Config) *Machine {
 	m.transactional = make(map[PartitionID]*Partition)
 	m.forwarding = make(map[PartitionID]*Partition)
 	m.producers.Init(func(id PartitionID) *account.Account { return m.accountOf(m.parts[id]) })
-	m.ids.Init(m.dedupWindow)
+	m.DedupIDs.Init(m.dedupWindow)
 	return m
 }
 
@@ -170,7 +170,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	m.body = nil
 	m.batches, m.dropped = 0, m.dropped[:0]
 	m.advanceTime(r.Time)
-	m.ids.Sweep(m.time)
+	m.DedupIDs.Sweep(m.time)
 	m.proposal = m.Proposer.Take(r.Boot, r.Counter)
 	m.Metrics.Entries.Add(1)
 	m.Metrics.Bytes.Add(uint64(len(e.Data)))
@@ -438,7 +438,7 @@ func (m *Machine) countDiscarded(reason kernel.DiscardReason, n int64) {
 
 // isDuplicate reports whether the partition already has id, and records it if not.
 func (m *Machine) isDuplicate(p *Partition, id kernel.DedupID) bool {
-	known := m.ids.Seen(p.ID, id, m.time)
+	known := m.DedupIDs.Seen(p.ID, id, m.time)
 	if known {
 		m.Metrics.Duplicates.Add(1)
 		m.countDiscarded(kernel.DiscardDuplicate, 1)
@@ -463,12 +463,9 @@ func (m *Machine) MissingTargets(targets []PartitionID, id kernel.DedupID, now i
 	defer m.Unlock()
 	now = max(now, m.time)
 	for _, part := range targets {
-		if !m.ids.Contains(part, id, now) {
+		if !m.DedupIDs.Contains(part, id, now) {
 			missing = append(missing, part)
 		}
 	}
 	return missing
 }
-
-// DedupIDs returns the table of deduplication IDs, for tests. The caller must exclude Apply.
-func (m *Machine) DedupIDs() *dedup.IDTable { return &m.ids }

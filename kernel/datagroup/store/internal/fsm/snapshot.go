@@ -123,7 +123,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		s.tail = codec.AppendBytes(append(s.tail, partQoS2Copies), copies)
 	}
 	s.transactions = m.snapshotTransactions()
-	s.ids = m.ids.Snapshot()
+	s.ids = m.DedupIDs.Snapshot()
 	return s
 }
 
@@ -448,7 +448,7 @@ func (m *Machine) decodeParts(d *entry.Decoder) {
 		case partTransactions:
 			m.decodeTransactions(part)
 		case partIDs:
-			m.ids.Decode(part, func(id PartitionID) bool { return m.parts[id] != nil })
+			m.DedupIDs.Decode(part, func(id PartitionID) bool { return m.parts[id] != nil })
 		default:
 			d.Fail(fmt.Sprintf("unknown checkpoint section %d, probably from a later release", kind))
 		}

@@ -162,15 +162,6 @@ func WithdrawSplitCommand(group uint32) []byte {
 	return encodeCommand(cmdWithdrawSplit, &storepb.WithdrawSplit{Group: group})
 }
 
-// WithdrawnGroup returns the argument of a WithdrawSplitCommand, or 0 for another command.
-func WithdrawnGroup(command []byte) uint32 {
-	var c storepb.WithdrawSplit
-	if len(command) > 0 && command[0] == cmdWithdrawSplit {
-		decodeCommand(entry.NewDecoder(command[1:]), &c)
-	}
-	return c.Group
-}
-
 // withdrawSplit applies a cmdWithdrawSplit.
 func (m *Machine) withdrawSplit(d *entry.Decoder) (res CommandResult) {
 	var c storepb.WithdrawSplit

@@ -122,7 +122,7 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 func (m *Machine) releasePartition(p *Partition) {
 	delete(m.transactional, p.ID)
 	delete(m.forwarding, p.ID)
-	m.ids.Drop(p.ID)
+	m.DedupIDs.Drop(p.ID)
 	m.producers.Drop(p.ID)
 	m.log.Drop(uint64(p.ID))
 	// A partition that a checkpoint replaces may come back. The proposer then keeps its state for it, so that cached
