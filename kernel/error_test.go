@@ -30,3 +30,15 @@ func TestTextAloneDoesNotMatchAnErrorWithACause(t *testing.T) {
 		t.Errorf("got a match of %+v with ErrQueueFull, want none", sameText)
 	}
 }
+
+func TestErrorWithoutACauseMatchesOnlyItself(t *testing.T) {
+	target := kernel.NewError(kernel.CodeUnavailable, "no leader")
+	sameText := *target
+
+	if errors.Is(&sameText, target) {
+		t.Errorf("got a match of %+v by its text, want none", sameText)
+	}
+	if wrapped := fmt.Errorf("publish: %w", target); !errors.Is(wrapped, target) {
+		t.Errorf("got no match of %q with the error that it wraps, want one", wrapped)
+	}
+}
