@@ -96,7 +96,7 @@ func TestReadersOfTheCompleteHistoryStartAfterTheGap(t *testing.T) {
 		var offsets kadm.Offsets
 		offsets.AddOffset("jobs", 0, 3, -1)
 		harness.Must(t, kadm.NewClient(s.DialKafka(t)).CommitAllOffsets(t.Context(), "lagging", offsets))
-		if p := s.awaitProblem("overtaken_group"); !strings.Contains(p.Message, fmt.Sprint(lastOffset-3, " messages")) {
+		if p := s.awaitProblem("unused_groups"); !strings.Contains(p.Message, fmt.Sprint(lastOffset-3, " messages")) {
 			t.Errorf("got the problem %q, want %d messages", p.Message, lastOffset-3)
 		}
 
