@@ -182,7 +182,8 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 		}
 
 		tick.Stop()
-		must(t, nodes[(i+1)%3].Lead()) // of the home group
+		// On a busy machine, the cluster refuses a leader whose disk is slow for the moment.
+		wait.NoError(t, "the transfer of the home group", nodes[(i+1)%3].Lead)
 	}
 
 	close(over)
