@@ -66,7 +66,8 @@ func TestRenamingABusyShovelLosesNothing(t *testing.T) {
 
 			for i := 1; i <= 4; i++ { // every second one has a new owner
 				remove := fmt.Sprint("shovel delete s", i-1)
-				n.run(1, "apply --yes --prune shovels", fmt.Sprintf(shovelFile, i, i/2, uri), "the same source", "`trivium "+remove+"`")
+				advice := "`trivium " + remove + " --tenant=/`"
+				n.run(1, "apply --yes --prune shovels", fmt.Sprintf(shovelFile, i, i/2, uri), "the same source", advice)
 				awaitMoved(n, fmt.Sprint("s", i-1))
 				n.trivium(remove)
 			}

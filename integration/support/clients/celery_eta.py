@@ -4,6 +4,7 @@ Usage: celery_eta.py AMQP-URL PREFIX
 """
 
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -30,7 +31,7 @@ def clock():
 def main():
     # The worker starts later, so that the priorities order a backlog.
     backlog = [(priority, clock.apply_async(priority=priority)) for priority in (1, 9, 0, 5, 7, 3)]
-    worker = subprocess.Popen([sys.executable, os.path.abspath(__file__), url, prefix, "worker"])
+    worker = subprocess.Popen([sys.executable, os.path.abspath(__file__), url, prefix, "worker"], start_new_session=True)
     try:
         order = [priority for _, priority in sorted((r.get(timeout=60), priority) for priority, r in backlog)]
         assert order == [9, 7, 5, 3, 1, 0], f"tasks ran in priority order {order}"
@@ -43,8 +44,9 @@ def main():
         earliest = min(r.get(timeout=60) for r in waiting) - start
         assert earliest > COUNTDOWN - 1, f"a task with a countdown ran after {earliest:.1f} s"
     finally:
-        worker.terminate()
-        worker.wait(20)
+        # A warm shutdown can hang in Celery's pool on a busy machine.
+        os.killpg(worker.pid, signal.SIGKILL)
+        worker.wait()
     print("ok")
 
 
