@@ -176,20 +176,26 @@ func (b *binder) recordRefusal(socket config.Socket, err error) {
 	}
 	configured := c.Connections.Max > 0 || limits[socket.Protocol] > 0
 
-	reason := kernel.RefusalOther
+	reason, advice := kernel.RefusalOther, ""
 	switch {
 	case errors.Is(err, listener.ErrNoHandshake):
 		return
-	case errors.Is(err, listener.ErrDisplaced), errors.Is(err, listener.ErrBudget) && configured:
+	case errors.Is(err, listener.ErrDisplaced):
 		reason = kernel.RefusalLimit
+	case errors.Is(err, listener.ErrBudget) && configured:
+		reason = kernel.RefusalLimit
+		advice = "If the load is intended, raise connections.max or " + socket.Protocol + ".max_connections, and restart the node. " +
+			"The limit on open files (ulimit -n) must allow as many connections."
 	case errors.Is(err, listener.ErrBudget), errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 		// The node has reached its limit on open files, and not a configured limit.
 		reason = kernel.RefusalUnavailable
+		advice = "Raise the limit on open files (ulimit -n), and restart the node."
 	}
 	b.refusals.Add(kernel.Refusal{
 		Operation: kernel.RefusedConnection,
 		Reason:    reason,
 		Text:      "listener " + socket.Name + ": " + err.Error(),
+		Advice:    advice,
 	})
 }
 
