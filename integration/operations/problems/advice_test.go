@@ -162,6 +162,21 @@ func TestAdvisedCommandTakesOverARouteWithItsSettings(t *testing.T) {
 	})
 }
 
+func TestAdvisedCommandsKeepTheRecordsThatARouteRejects(t *testing.T) {
+	p := patient{harness.Start(t), t}
+	p.run("topic create commands", "route set down commands dev/{header.device}/cmd --qos 2 --retain")
+	p.publish("commands", 1)
+
+	const want = "trivium route set down commands 'dev/{header.device}/cmd' --qos=2 --retain=true --dead-letter=down.failed"
+	p.follow(p.awaitAdvice(want, nil))
+
+	// The route may reject a few more records with its former settings.
+	wait.Contains(t, "the queue down.failed", `"payload":"x"`, func() string {
+		p.publish("commands", 1)
+		return p.API().Must(t, "POST", "queues/%2F/down.failed/get", object{"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"})
+	})
+}
+
 func TestAdviceNamesWhatDecidedIfNoRuleForOneNameHelps(t *testing.T) {
 	_, service := harness.StartAuthService(t, func(path string, _ url.Values) string {
 		return harness.Verdict(!strings.Contains(path, "resource"))
