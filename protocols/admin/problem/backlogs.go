@@ -41,17 +41,32 @@ func (s *Service) ofBacklogs(ctx context.Context, nodes []*statuspb.NodeFigures)
 			p.Title = "The backlog of an offline session fills the disk"
 			p.Object = Object{SessionObject, b.Name}
 			p.Message = fmt.Sprintf("MQTT session '%s' is offline, and keeps %s of messages.", b.Name, size)
-			p.Advice = "Connect its client, which can receive them during the alarm. If it is gone for good, run: " +
+			p.Advice = "Connect its client, which can receive them during the alarm. " +
+				"If the node says that the disk is too full to store a session, restart the node first. " +
+				"If the client is gone for good, run: " +
 				kernel.Command(b.Tenant, []string{"session", "delete"}, b.Name)
 		} else {
 			p.Title = "The backlog of an abandoned queue fills the disk"
 			p.Object = Object{QueueObject, b.Name}
 			p.Message = fmt.Sprintf("Queue '%s' has no consumer, and keeps %s of messages.", b.Name, size)
-			p.Advice = "Start a consumer, which can receive them during the alarm. To discard them, run: " +
-				kernel.Command(b.Tenant, []string{"queue", "purge"}, b.Name)
+			p.Advice = "Start a consumer, which can receive them during the alarm. " + s.discardBacklogAdvice(b.Tenant, b.Name)
 			p.Public = Text{p.Message, p.Advice}
 		}
 		list = append(list, p)
 	}
 	return list
+}
+
+// discardBacklogAdvice returns the sentences that free the space of a queue's backlog. A purge alone only settles the
+// messages, which then stay for the retention of their topic.
+func (s *Service) discardBacklogAdvice(tenant, queue string) string {
+	purge := kernel.Command(tenant, []string{"queue", "purge"}, queue)
+	g, ok := s.broker.Status.Queue(tenant, queue)
+	if !ok || g.Topic.Kind != kernel.Plain { // the commands cannot name the topic of an MQTT filter
+		return "To discard them, run: " + purge
+	}
+
+	return fmt.Sprintf("Acknowledged and purged messages stay on the disk until the retention of topic '%s' ends. "+
+		"To discard the backlog, and also the history that the topic keeps for replay, run: %s && %s",
+		g.Address.Topic, purge, kernel.Command(tenant, []string{"topic", "delete-settled"}, g.Address.Topic))
 }

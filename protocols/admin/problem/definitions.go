@@ -41,7 +41,8 @@ func (s *Service) ofDefinitions(context.Context) (list []Problem) {
 			p.Severity = Warning
 			p.Title = "Parts of the definitions file have no effect"
 			p.Message = fmt.Sprintf("In %s, %s.", outcome.File, strings.Join(outcome.Warnings, ". Also, "))
-			p.Advice = "Correct the file and restart the node, or make the changes with `trivium definitions apply FILE`."
+			p.Advice = "Correct the file and restart the node. " +
+				"If the file is right and the cluster differs, make the changes with `trivium definitions apply FILE`."
 		default:
 			continue
 		}

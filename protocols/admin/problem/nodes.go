@@ -84,7 +84,9 @@ func (s *Service) clusterStatus(ctx context.Context) kernel.ClusterStatus {
 
 // alarmAdvice holds what to do about each alarm.
 var alarmAdvice = map[string]string{
-	"disk":     "Free or add disk space, or purge or delete queues and topics.",
+	"disk": "Free or add disk space, or delete queues and topics. Acknowledged and purged messages stay until their retention ends, " +
+		"unless you delete them with `trivium topic delete-settled NAME`. " +
+		"The write-ahead log keeps about 100 MiB or more, so deleting less than that may free nothing.",
 	"memory":   "Let consumers catch up, close idle connections, or raise memory.limit.",
 	"replicas": "Free or add disk space on the nodes that lack it, and start those that are down.",
 }
@@ -198,7 +200,8 @@ func missingNodes(cluster *kernel.ClusterStatus, answered []*statuspb.NodeFigure
 		switch {
 		case n.State == kernel.NodeRefused:
 			p.Message = fmt.Sprintf("The cluster refuses node %s, because its data directory was rolled back.", n.Name)
-			p.Advice = "Empty its data directory and let it join again."
+			p.Advice = "Remove the node from the cluster. Then start it with an empty data directory, so that it joins again. " +
+				"To remove it, run: " + kernel.Command("", []string{"cluster", "remove"}, n.Name)
 		case n.State == kernel.NodeUnreachable:
 			p.Message = fmt.Sprintf("Node %s at %s is unreachable.", n.Name, n.Address)
 			p.Advice = "Start it, or check the network."

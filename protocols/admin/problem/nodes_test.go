@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -22,5 +23,17 @@ func TestWrongClockIsAnErrorOnlyWithoutAMajority(t *testing.T) {
 	cluster.ClocksDisagree, cluster.Nodes[1].ClockOffset = false, kernel.ClockTolerance
 	if got := wrongClocks(&cluster); len(got) > 0 {
 		t.Errorf("clocks within the tolerance: got %+v, want no problem", got)
+	}
+}
+
+// The cluster also refuses the node with an empty data directory, until it has been removed.
+func TestAdviceForARolledBackNodeRemovesIt(t *testing.T) {
+	cluster := kernel.ClusterStatus{Nodes: []kernel.ClusterNode{{Name: "3", State: kernel.NodeRefused}}}
+
+	got := missingNodes(&cluster, nil)
+
+	const want = "run: trivium cluster remove 3"
+	if len(got) != 1 || !strings.HasSuffix(got[0].Advice, want) {
+		t.Errorf("got %+v, want one problem whose advice ends with %q", got, want)
 	}
 }

@@ -137,7 +137,8 @@ func describeShortfall(n *kernel.ClusterNode, s *shortfall, figures *statuspb.No
 		p.Advice = "Bring the node back, or replace it."
 	case len(aside) > 0 && (s.unplaced || n.Low):
 		p.Message += fmt.Sprintf(" Corrupt data in %s takes room on its disk.", bytes.Join(aside, []byte(", ")))
-		p.Advice = "Check the disk, and delete that directory or move it elsewhere. The node then gets its replicas back."
+		p.Advice = "Check the disk, and delete that directory or move it elsewhere. " +
+			"The node then gets its replicas back, if it has room for them."
 		p.Severity, p.errorAfter = Warning, placementTime
 	case n.Low:
 		p.Advice = "Free or add disk space on the node."

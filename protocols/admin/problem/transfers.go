@@ -207,7 +207,8 @@ func delayedShovel(spec *shovel.Spec, reason string) Problem {
 			fmt.Sprintf("Shovel '%s' cannot deliver some messages.", spec.Name),
 			"See the cause with `trivium shovel describe`.",
 		},
-		Advice: "Repair the endpoint, or limit the attempts with dest-max-attempts. " +
+		Advice: "Repair the endpoint, or limit the attempts with dest-max-attempts in `trivium shovel set`. " +
+			"Repeat the shovel's other settings there, because that command replaces them. " +
 			"The shovel is blocked once src-prefetch-count messages wait.",
 	}
 }
