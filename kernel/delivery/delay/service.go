@@ -12,6 +12,8 @@
 package delay
 
 import (
+	"sync"
+
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -40,6 +42,7 @@ type Service struct {
 	cfg      Config
 	delayers *leader.Supervisor[string] // by tenant
 	unwatch  func()
+	sweeps   sync.Map // has the names of the tenants whose delayers are to begin a sweep
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -58,19 +61,52 @@ func (s *Service) Close() {
 }
 
 // watch follows the catalog.
-func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
+func (s *Service) watch(before, _ *catalog.State, changes []catalog.Op) {
 	changed := changes == nil
+	if changed {
+		for _, t := range s.cfg.View.Tenants() {
+			s.requestSweep(t.Name())
+		}
+	}
+
 	for _, op := range changes {
+		if tenant, ok := makesObsolete(before, op); ok {
+			s.requestSweep(tenant)
+		}
+
 		switch op := op.(type) {
 		case catalog.PutTopic:
 			changed = changed || op.Topic.Kind == kernel.Delay
 		case catalog.DropTenant:
 			changed = true
+			s.sweeps.Delete(op.Name)
 		}
 	}
 	if changed {
 		s.delayers.Wake()
 	}
+}
+
+// requestSweep makes a tenant's delayer begin a sweep, after the one that is running. A delayer with waiting messages
+// notices the request within maxSleep.
+func (s *Service) requestSweep(tenant string) { s.sweeps.Store(tenant, struct{}{}) }
+
+// makesObsolete reports whether a change deletes a delayed exchange, or deletes or purges a quorum queue, and in which tenant.
+func makesObsolete(before *catalog.State, op catalog.Op) (tenant string, ok bool) {
+	switch op := op.(type) {
+	case catalog.DropExchange:
+		x, ok := before.Exchange(op.Tenant, op.Name)
+		return op.Tenant, ok && x.Type == kernel.Delayed
+	case catalog.PutShareGroup:
+		old, ok := before.ShareGroup(op.Group.Topic, op.Group.Address.Group)
+		return op.Group.Address.Tenant, ok && old.Purges != op.Group.Purges
+	case catalog.DropShareGroup:
+		if old, ok := before.ShareGroup(op.Topic, op.Group); ok {
+			topic, _ := before.TopicByID(op.Topic)
+			return topic.Tenant, metacache.QueueType(topic, old) == kernel.Quorum
+		}
+	}
+	return "", false
 }
 
 // plan asks for a delayer for each tenant that has a delay topic.
