@@ -66,7 +66,6 @@ func discardDelayed(c *caller, req *api.TenantPath) (*api.DiscardedMessages, err
 	if err := c.s.topology.DiscardDelayed(req.VHost); err != nil {
 		return nil, err
 	}
-	c.s.broker.Node.Discards.Add(kernel.DiscardPurged, n, kernel.DiscardSource{Tenant: req.VHost})
 	return &api.DiscardedMessages{Messages: n}, nil
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
@@ -70,11 +72,89 @@ func TestAdministratorDiscardsWaitingMessagesDuringADiskAlarm(t *testing.T) {
 	command(t, b.Addresses, "tenant purge-delayed /", "Discarded 3 messages")
 
 	wait.Equal(t, "waiting messages", 0, waiting(t, b.Addresses))
-	want(t, "discards", b.Discards(t)["purged"], 3)
+	wait.Equal(t, "discards", 3, discards(t, b.Addresses, "purged"))
 
 	restart("1MiB")
 	c = dial(t, b.Addresses)
 	due := after(100 * time.Millisecond)
 	c.schedule("", "jobs", "new", due)
 	expect(t, c.consume("jobs"), "new", due)
+}
+
+func TestDiscardedCopiesDoNotWaitBehindOtherMessages(t *testing.T) {
+	slow.Skip(t)
+	for verb, reason := range map[string]string{"delete": "deleted", "purge": "purged"} {
+		t.Run(verb, func(t *testing.T) {
+			t.Parallel()
+			const rounds = 20
+			b := harness.Start(t)
+			c := dial(t, b.Addresses)
+			c.declare("faulty", "quorum", nil)
+			reminders := c.quorumQueue()
+			for _, delay := range []time.Duration{time.Hour + time.Minute, 400 * 24 * time.Hour} {
+				for range rounds {
+					c.schedule("", reminders, "reminder", after(delay))
+					c.schedule("", "faulty", strings.Repeat("x", 100<<10), after(delay))
+				}
+			}
+
+			command(t, b.Addresses, "queue "+verb+" faulty")
+
+			wait.Equal(t, "discards", 2*rounds, discards(t, b.Addresses, reason))
+			wait.Equal(t, "waiting messages", 2*rounds, waiting(t, b.Addresses))
+			want(t, "early reminders", c.ready(reminders), 0)
+		})
+	}
+}
+
+func TestPurgeCountsTheMessagesThatAreScheduledMeanwhile(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	c := dial(t, b.Addresses)
+	queue := c.quorumQueue()
+	job := amqp.Publishing{Headers: amqp.Table{deliveryTime: after(2 * time.Hour).UnixMilli()}}
+	stop, total := make(chan struct{}), make(chan int, 1)
+	go func() {
+		confirmed := 0
+		defer func() { total <- confirmed }()
+		for {
+			confirm, err := c.PublishWithDeferredConfirm("", queue, false, false, job)
+			if err != nil {
+				return
+			}
+			if confirm.Wait() {
+				confirmed++
+			}
+			select {
+			case <-stop:
+				return
+			default:
+			}
+		}
+	}()
+
+	for range 10 {
+		wait.AtLeast(t, "waiting messages", 1, waiting(t, b.Addresses))
+		b.API().Must(t, "DELETE", "vhosts/%2F/delayed", nil)
+	}
+	close(stop)
+
+	wait.Equal(t, "waiting and discarded messages", harness.Receive(t, total), func() int {
+		discarded := b.Discards(t)
+		return waiting(t, b.Addresses)() + discarded["purged"] + discarded["deleted"]
+	})
+}
+
+func TestDeletingATenantCountsItsWaitingMessages(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	b.API().Must(t, "PUT", "vhosts/shop", nil)
+	b.API().Must(t, "PUT", "permissions/shop/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
+	b.API().Must(t, "POST", "publish/shop?mqtt_topic=$delayed/600/lamp", "off")
+
+	b.API().Must(t, "DELETE", "vhosts/shop", nil)
+
+	wait.Equal(t, "discards", 1, discards(t, b.Addresses, "deleted"))
 }

@@ -42,6 +42,8 @@ type Leader struct {
 	delayed   delayedAppends
 	deletions chan struct{} // semaphore of the timers that delete share groups
 
+	delayTenants sync.Map // the names of the tenants by the IDs of their delay topics
+
 	mu sync.Mutex
 	reconciler
 	groups map[store.ShareGroupID]*shareGroup

@@ -241,12 +241,24 @@ func (l *Leader) apply(id kernel.TopicID, c *comparison) error {
 		c.changed = nil
 		l.compareTopic(state, id, c)
 		if c.needs <= state.Revision() || c.current {
-			return c.batch.Commit(l.ctx)
+			return l.commit(state, id, c)
 		}
 		if err := l.catchUp(c); err != nil {
 			return err
 		}
 	}
+}
+
+// commit commits the differences between a stored topic and state.
+func (l *Leader) commit(state *catalog.State, id kernel.TopicID, c *comparison) error {
+	delay := l.droppedDelayTopic(state, id)
+	err := c.batch.Commit(l.ctx)
+
+	// If the term has ended, the next leader drops the topic without knowing its kind.
+	if delay != nil && (err == nil || l.ctx.Err() != nil) {
+		l.countDropped(state, id, delay)
+	}
+	return err
 }
 
 // catchUp waits until this node has applied the catalog revision that an earlier leader used. A
