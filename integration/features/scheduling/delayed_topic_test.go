@@ -56,6 +56,22 @@ func TestDelayedTopicWorksOverHTTP(t *testing.T) {
 	}
 }
 
+func TestDelayedTopicWorksAsTheTargetOfAShovel(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	c, topic := dial(t, shared), harness.Name("lamp")
+	queue := c.declare(harness.Name("commands"), "classic", nil)
+	device := dialMQTT(t, shared, wire.V5)
+	device.Subscribe(wire.Filter{Name: topic})
+	command(t, shared, fmt.Sprintf("shovel set %s src-queue=%s dest-protocol=mqtt dest-topic=$delayed/1/%s", topic, queue, topic))
+	due := after(time.Second)
+
+	c.schedule("", queue, "off", 0)
+
+	want(t, "topic", string(device.WantMessages(true, "off")[0].Topic), topic)
+	wantNotBefore(t, due)
+}
+
 func TestMalformedDelayedTopicIsRefused(t *testing.T) {
 	t.Parallel()
 	c := dialMQTT(t, shared, wire.V5)

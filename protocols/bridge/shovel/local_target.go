@@ -146,13 +146,18 @@ func (t *localTarget) toMQTT(m *Message, token uint64) error {
 		addHeader(r, kernel.HeaderQoS, headerOne)
 	}
 
-	setKey(r, m.Key, m.address().ownKey)
 	_, retain := reserved(m.View, kernel.HeaderRetain)
+	name, delay, err := kernel.CutDelay(m.Key, retain)
+	if err != nil {
+		return err
+	}
+
+	setKey(r, name, m.address().ownKey)
 	// A copy that nobody wants is as good as delivered, but a message from a queue would be lost.
-	if t.spec.Consumes() && !retain && !t.publisher.HasSubscribers(m.Key) {
+	if t.spec.Consumes() && !retain && !t.publisher.HasSubscribers(name) {
 		return errNoSubscribers
 	}
-	_, err := t.publisher.Send(m.Key, r, publish.Options{Retain: retain}, token)
+	_, err = t.publisher.Send(name, r, publish.Options{Retain: retain, Delay: delay}, token)
 	return err
 }
 
