@@ -21,7 +21,8 @@ import (
 // The client may also be the subscriber whose backlog has raised the alarm, so its acknowledgements must still count. The
 // reader therefore handles the packets up to the client's next publish, which stays in the buffer to keep the order. From
 // behind that publish it takes only pings and PUBREC. A PUBACK or PUBCOMP there waits, because it would get a worker
-// another job whose result cannot be stored. The wait has two states:
+// another job whose result cannot be stored. A bridge is no worker, and it publishes all the time, so its acknowledgements
+// count there too. The wait has two states:
 //
 //   - While the read buffer has room, the reader reads. It handles those packets, and the keep alive applies.
 //   - Once the buffer is full, pings cannot be seen. The reader sends PINGRESP unasked, and only a failed write reveals
@@ -221,7 +222,7 @@ func (c *conn) handleBehindBlocked() error {
 	}
 
 	c.answerBufferedPings()
-	c.reader.Pull(c.takePubrec)
+	c.reader.Pull(c.takeAck)
 	return c.checkControl()
 }
 
@@ -235,15 +236,35 @@ func (c *conn) followsBlocked(first byte, body []byte) bool {
 	return first>>4 == wire.Publish
 }
 
-// takePubrec handles a packet if it is a valid PUBREC, and reports whether it is.
-func (c *conn) takePubrec(first byte, body []byte) bool {
-	if first != wire.Pubrec<<4 || c.pubrec(body) != nil {
-		return false
+// takeAck handles a packet if it is a valid acknowledgement that counts behind a second publish, and reports whether it is.
+func (c *conn) takeAck(first byte, body []byte) (taken bool) {
+	switch first {
+	case wire.Pubrec << 4:
+		taken = c.pubrec(body) == nil
+	case wire.Puback << 4:
+		taken = c.acksBridged(wire.Puback, body) && c.puback(body) == nil
+	case wire.Pubcomp << 4:
+		taken = c.acksBridged(wire.Pubcomp, body) && c.pubcomp(body) == nil
 	}
-	if c.tap.On() {
+
+	if taken && c.tap.On() {
 		c.trace(packettrace.In, c.version, first, body)
 	}
-	return true
+	return taken
+}
+
+// acksBridged reports whether an acknowledgement is that of a bridge for a message of its session. A bridge is known by
+// a subscription with No Local: it sets that option in MQTT 5 (3.8.3.1), and gets it with try_private in MQTT 3.
+func (c *conn) acksBridged(packetType byte, body []byte) bool {
+	id, _, err := wire.ParseAck(packetType, c.version, body)
+	if err != nil || c.noLocals == 0 {
+		return false
+	}
+
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	e := c.out.win.get(id)
+	return e != nil && (e.subscriber == nil || !e.subscriber.isShared())
 }
 
 func (c *conn) setUnblock(cancel context.CancelFunc) {

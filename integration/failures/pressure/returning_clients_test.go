@@ -82,6 +82,36 @@ func TestStatusNamesBacklogsAndAGreetingSubscriberDrainsItsOwn(t *testing.T) {
 	wait.Equal(t, "the named backlogs", "[]", named)
 }
 
+func TestBridgeThatKeepsPublishingDrainsItsBacklog(t *testing.T) {
+	const count = 1000
+	b, raiseAlarm := startOnSmallDisk(t)
+	login := wiretest.ConnectRequest{Version: wire.V5, ClientID: "site", SessionExpiry: 1000, ReceiveMaximum: 20}
+	bridge := wiretest.Open(t, b.MQTT, login)
+	bridge.Subscribe(wire.Filter{Name: "down/#", QoS: 1, Options: wire.OptionNoLocal})
+	bridge.Disconnect()
+	sender := b.DialMQTT(t, "sender")
+	var last mqtt.Token
+	for range count {
+		last = sender.Publish("down/1", 1, false, "command")
+	}
+	harness.WaitToken(t, last)
+	endAlarm := raiseAlarm()
+
+	bridge = wiretest.Open(t, b.MQTT, login)
+	for id := range uint16(3) {
+		packet, _, _ := (&wire.Frame{Version: wire.V5, Topic: []byte("down/2"), QoS: 1, ID: id + 1}).Append(nil)
+		bridge.Send(packet)
+	}
+
+	for range count {
+		bridge.Puback(bridge.Message(), wire.Success)
+	}
+	endAlarm()
+	for range 3 {
+		bridge.Want(wire.Puback)
+	}
+}
+
 func TestPostponedWillIsDiscardedOnlyIfItsClientIsBackWithTheSameWill(t *testing.T) {
 	b, raiseAlarm := startOnSmallDisk(t)
 	_, ch := b.DialAMQP(t)
