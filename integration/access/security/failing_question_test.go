@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -111,4 +112,33 @@ func TestCommandsDoNotBlameThePasswordForAnUnansweredLogin(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestListingAsksAboutManyTopicsAtOnce(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	const atOnce = 16
+	var asked sync.Map // by topic
+	var topics atomic.Int64
+	answer := make(chan struct{})
+	_, args := harness.StartAuthService(t, func(_ string, v url.Values) string {
+		if name := v.Get("name"); strings.HasPrefix(name, "foreign") {
+			if _, isKnown := asked.LoadOrStore(name, true); !isKnown {
+				topics.Add(1)
+			}
+			<-answer
+		}
+		return harness.Verdict(true)
+	})
+	defer close(answer)
+	b := harness.Start(t, append(args, "--auth-http-timeout", "1m")...)
+	_, ch := b.DialAMQP(t)
+	for i := range 2 * atOnce {
+		harness.Declare(t, ch, fmt.Sprint("foreign", i))
+	}
+	c := b.DialKafka(t, kgo.SASL(plain.Auth{User: "anna", Pass: "secret"}.AsMechanism()))
+
+	go (&kmsg.MetadataRequest{}).RequestWith(t.Context(), c.SeedBrokers()[0]) //nolint:errcheck // it ends with the test
+
+	wait.AtLeast(t, "topics with an open question", atOnce, func() int { return int(topics.Load()) })
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
@@ -112,8 +113,9 @@ func (c *Client) MayListByCluster(op kernel.Operation, kind, name string) bool {
 }
 
 // listingQuestions is how many questions one listing asks an access.Authorizer at once. One at a time, a listing of a few
-// hundred topics would exceed the timeouts of clients whenever the cached answers have expired.
-const listingQuestions = 4
+// hundred topics would exceed the timeouts of clients whenever the cached answers have expired. A denied topic takes three
+// questions, so with 50 ms for each, 300 such topics take 3 s. kcat waits for 5 s.
+const listingQuestions = 16
 
 // describable removes the topics that the user may not describe from a list.
 func (c *Client) describable(topics []*kernel.Topic) []*kernel.Topic {
@@ -123,9 +125,10 @@ func (c *Client) describable(topics []*kernel.Topic) []*kernel.Topic {
 	}
 
 	var askers sync.WaitGroup
-	for first := range listingQuestions {
+	var taken atomic.Int64 // the askers share the topics, so that one slow answer delays no other topic
+	for range min(listingQuestions, len(topics)) {
 		askers.Go(func() {
-			for i := first; i < len(topics); i += listingQuestions {
+			for i := taken.Add(1) - 1; i < int64(len(topics)); i = taken.Add(1) - 1 {
 				if isHidden(topics[i]) {
 					topics[i] = nil
 				}
