@@ -1,12 +1,15 @@
 package datagroup
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // eachMove runs a test for a consumer on node 0 whose leader moves in each possible way.
@@ -347,5 +350,47 @@ func BenchmarkRejoin(b *testing.B) {
 	for next := 1; b.Loop(); next = 1 - next {
 		q.moveTo(next)
 		q.nodes[2].group(group1).awaitRejoins(b.Context(), q.nodes[next].group(group1).local.link.leader)
+	}
+}
+
+// endingTerm is a leader whose term ends during each join, and is followed by another such term at once.
+type endingTerm struct {
+	*queueTerm
+	joins chan<- time.Time
+}
+
+func (q *testQueue) leadUntilJoin(joins chan<- time.Time) {
+	q.lead(q.loc, 0, func(ctx context.Context) Leader { return endingTerm{&queueTerm{testQueue: q, ctx: ctx}, joins} })
+}
+
+func (term endingTerm) Join(context.Context, *JoinRequest, kernel.Receiver) (Consumer, error) {
+	select {
+	case term.joins <- time.Now():
+		term.leadUntilJoin(term.joins)
+	default: // the test has seen enough attempts
+		term.moveTo(0)
+	}
+	return nil, rpc.ErrNotLeader
+}
+
+func TestConsumerPausesBetweenItsAttemptsToRejoin(t *testing.T) {
+	const attempts = 12
+	q := newCluster(t).newQueue(group1, 0)
+	c := q.join(0, kernel.ConsumerOptions{})
+	c.Credit(1)
+	q.fail(c)
+	q.fill(1, 1)
+	joins := make(chan time.Time, attempts)
+
+	q.leadUntilJoin(joins)
+	c.expect(0)
+
+	first := <-joins
+	last := first
+	for range attempts - 1 {
+		last = <-joins
+	}
+	if took := last.Sub(first); took < retryMax {
+		t.Errorf("time of %d attempts: got %v, want at least %v", attempts, took, retryMax)
 	}
 }
