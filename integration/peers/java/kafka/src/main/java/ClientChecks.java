@@ -105,7 +105,10 @@ public class ClientChecks {
                     members.forEach(member -> member.poll(POLL));
                     return isStable(members.size());
                 });
-                members.forEach(Consumer::commitSync);
+                // The second member takes a partition from the first, whose commits are stale until it has heard its new epoch.
+                if (members.size() != 2) {
+                    members.forEach(Consumer::commitSync);
+                }
             }
         } finally {
             members.forEach(Consumer::close);
