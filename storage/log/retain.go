@@ -177,21 +177,22 @@ func (policy *RetainPolicy) joins(p *Partition, before *run, dead int64, spareRa
 
 // ExcessEnd returns an offset from which on the records that are not needed take at least keep bytes, or 0 if there is
 // none. It measures them, and rather counts too little: the result is the base of a run or of an unflushed batch, and a
-// batch or run that cannot be read counts only if none of it is needed. It reads from disk as Next does.
-func (rt *Retainer) ExcessEnd(p *Partition, policy RetainPolicy, keep int64, stop func() error) int64 {
+// batch or run that cannot be read counts only if none of it is needed. dead is the bytes that it has counted from that
+// offset on, which exceed keep by less than one run. It reads from disk as Next does.
+func (rt *Retainer) ExcessEnd(p *Partition, policy RetainPolicy, keep int64, stop func() error) (end, dead int64) {
 	s := p.snapshot()
 	if s.absent() || s.expand() != nil {
-		return 0
+		return 0, 0
 	}
 
 	live := liveSet{s.start, policy.Limit, policy.Live}
 	for i := len(s.head) - 1; i >= 0; i-- {
 		batch := &s.head[i]
 		if live.count(batch.base, batch.last()+1) == 0 {
-			keep -= int64(batch.length)
+			dead += int64(batch.length)
 		}
-		if keep <= 0 {
-			return batch.base
+		if dead >= keep {
+			return batch.base, dead
 		}
 	}
 
@@ -200,15 +201,15 @@ func (rt *Retainer) ExcessEnd(p *Partition, policy RetainPolicy, keep int64, sto
 		r := &s.runs[i]
 		switch {
 		case live.count(r.Base, r.End) == 0:
-			keep -= r.Bytes
+			dead += r.Bytes
 		case !p.log.hasObject(r.seg):
-			keep -= rt.measure(p, s.runs[i:i+1], live, policy.Now, stop).deadBytes
+			dead += rt.measure(p, s.runs[i:i+1], live, policy.Now, stop).deadBytes
 		}
-		if keep <= 0 {
-			return r.Base
+		if dead >= keep {
+			return r.Base, dead
 		}
 	}
-	return 0
+	return 0, dead
 }
 
 // forgetReplaced drops the measurements of runs that were rewritten or trimmed.

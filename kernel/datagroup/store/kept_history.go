@@ -30,6 +30,8 @@ func (r rewriter) report(p *partition, view *stuckView, survey log.Survey) {
 	least := max(min(2*r.g.limits.FlushBytes, maxUnreportedHistory), view.retention.Bytes)
 	p.topic.shard.call(func() {
 		p.stuck.examined = max(p.stuck.examined, survey.End)
+		p.stuck.measuredEnd = max(p.stuck.measuredEnd, view.limit)
+		p.stuck.measured = view.measured
 		if p.stuck.generation != view.generation {
 			return
 		}

@@ -38,6 +38,7 @@ type stuckView struct {
 
 	limit     int64             // the records from here on are not considered
 	unsettled []log.OffsetRange // below limit
+	measured  measuredPart      // up to limit; zero unless applySizeLimit has measured it
 }
 
 // hasSettledBelow reports whether a settled record below end follows an unsettled one. Otherwise a trim is enough.
@@ -132,7 +133,8 @@ func (r rewriter) applySizeLimit(ctx context.Context, p *partition, view *stuckV
 		return
 	}
 
-	end := p.rewrite.retainer.ExcessEnd(p.Log, policy, keep, ctx.Err)
+	end, settled := p.rewrite.retainer.ExcessEnd(p.Log, policy, keep, ctx.Err)
+	view.measured = measuredPart{from: max(end, p.Log.Start()), bytes: settled}
 	p.topic.shard.call(func() {
 		if p.stuck.generation == view.generation {
 			p.expire(end)

@@ -20,6 +20,7 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 		start   int64
 		history settledPart
 		expired settledPart // awaits the rewriter
+		excess  sizeExcess
 	}
 
 	var extents []extent
@@ -32,8 +33,8 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 						continue
 					}
 
-					expired := p.settledIn(max(start, p.stuck.examined), p.removableEnd())
-					extents = append(extents, extent{t.set, p, start, p.settledIn(s.history(p)), expired})
+					expired := p.awaitingRewrite(start, p.removableEnd())
+					extents = append(extents, extent{t.set, p, start, p.settledIn(s.history(p)), expired, p.sizeExcess(start)})
 				}
 			}
 		})
@@ -45,10 +46,59 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 	stored = make([]StoredBytes, len(sets))
 	for _, e := range extents { // outside the shards, because it visits every unflushed batch
 		history := e.history.bytes(e.p)
-		stored[e.set].Kept += max(e.p.Log.BytesFrom(e.start)-history-e.expired.bytes(e.p), 0)
+		removable := max(e.expired.bytes(e.p), e.excess.bytes(e.p)) // both describe the oldest settled records
+		stored[e.set].Kept += max(e.p.Log.BytesFrom(e.start)-history-removable, 0)
 		stored[e.set].History += history
 	}
 	return stored, true
+}
+
+// awaitingRewrite estimates the settled records in [from, to) that the rewriter has not examined. Unlike settledIn it
+// includes the gaps, whose records are stored until their step has been carried out. It runs on the shard.
+func (p *partition) awaitingRewrite(from, to int64) settledPart {
+	from = max(from, p.stuck.examined)
+	return p.settledAmong(to-from, from, to)
+}
+
+// sizeExcess is an estimate of the settled records that exceed a partition's size limit behind an unsettled record.
+//
+// The rewriter finds them some seconds after they were settled, and keeps the whole run in which the limit ends. A trim
+// does neither. If the quota counted them, one unsettled record could fill a tenant whose quota suffices for its retention.
+// Its publishes would then be refused, so the limit would never leave that run.
+type sizeExcess struct {
+	older      settledPart // precedes the measured records
+	measured   int64       // the bytes that the rewriter has measured
+	belowFloor settledPart // stands for them until it has
+	newer      settledPart // follows them
+	limit      int64
+}
+
+// sizeExcess estimates the excess of the records from start on. It runs on the shard.
+func (p *partition) sizeExcess(start int64) sizeExcess {
+	r := &p.trim.retention
+	floor, _ := p.settledRange()
+	end := p.historyEnd()
+	if r.Bytes <= 0 || r.Evictable || floor >= end {
+		return sizeExcess{}
+	}
+
+	e := sizeExcess{limit: r.Bytes, newer: p.settledIn(max(floor, p.stuck.measuredEnd), end)}
+	m := p.stuck.measured
+	wasTrimmed := m.from < p.Log.Start()
+	if m.bytes == 0 || wasTrimmed {
+		e.belowFloor = p.settledIn(start, floor)
+		return e
+	}
+
+	e.older = p.awaitingRewrite(start, min(m.from, p.removableEnd()))
+	e.measured = m.bytes
+	return e
+}
+
+// bytes returns the size of the excess. It may run outside the shard.
+func (e sizeExcess) bytes(p *partition) int64 {
+	settled := e.measured + e.belowFloor.bytes(p) + e.newer.bytes(p)
+	return e.older.bytes(p) + max(settled-e.limit, 0)
 }
 
 // TrimHistory asks the leader to delete the oldest records of each topic's default replay history. part is the fraction

@@ -20,7 +20,7 @@ type stuckState struct {
 	// expired is an offset below which the retention allows no settled record. It is where a trim would put the start if
 	// nothing were unsettled, as far as that is known. Only the leader maintains it.
 	expired int64
-	// The storage quota omits the records that it estimates to be history or to await the rewriter. The next two offsets
+	// The storage quota omits the records that it estimates to be history or to await the rewriter. The next three offsets
 	// end that estimate. They never decrease, or a tenant could hide large unsettled records among small settled ones
 	// and renew the estimate with rewinds.
 	//
@@ -28,16 +28,18 @@ type stuckState struct {
 	evicted int64
 	// examined is an offset below which the rewriter has found nothing more to remove.
 	examined int64
+	// measuredEnd is an offset below which the rewriter has compared the settled records with the size limit.
+	measuredEnd int64
+	// measured is the result of the latest such comparison.
+	measured measuredPart
 	// generation counts the calls of forgetExpired. It tells whether a measurement outside the shard is still valid.
 	generation uint64
 
 	gaps *fsm.Gaps // as of the shard's last event, so that all replicas settle the same offsets
-	// recentStarts has the latest starts of the complete history, oldest first; see isKafkaStart.
-	recentStarts []int64
 }
 
-// maxRecentStarts is enough for the steps of about a minute.
-const maxRecentStarts = 32
+// measuredPart is the size of the settled records from an offset on, as far as a round of the rewriter considers them.
+type measuredPart struct{ from, bytes int64 }
 
 // forgetExpired discards the conclusions about which records are beyond the retention. It is called after each change
 // that may make more records needed: a new retention, a rewind, a new window, a new owner, and a new term. Default
@@ -148,7 +150,11 @@ type settledPart struct {
 
 // settledIn estimates the settled records in [from, to). The estimate takes all records to be equally large.
 func (p *partition) settledIn(from, to int64) settledPart {
-	records := to - from - p.stuck.gaps.Count(from, to)
+	return p.settledAmong(to-from-p.stuck.gaps.Count(from, to), from, to)
+}
+
+// settledAmong is like settledIn, for a range in which that many records are stored.
+func (p *partition) settledAmong(records, from, to int64) settledPart {
 	if records <= 0 {
 		return settledPart{}
 	}
@@ -195,8 +201,6 @@ func (s *shard) proposeRewrite(p *partition, step *log.CompactionStep) <-chan fs
 // applyGaps handles an fsm.EventGaps. The holders have settled the gaps. The other groups lose what they have not.
 func (s *shard) applyGaps(p *partition, gaps *fsm.Gaps, from int64) {
 	p.stuck.gaps = gaps
-	starts := append(p.stuck.recentStarts, gaps.End())
-	p.stuck.recentStarts = starts[max(len(starts)-maxRecentStarts, 0):]
 
 	for _, sg := range p.topic.state.shares {
 		w := sg.window(p.Index)
@@ -213,10 +217,4 @@ func (s *shard) applyGaps(p *partition, gaps *fsm.Gaps, from int64) {
 		}
 		s.queue(sg)
 	}
-}
-
-// isKafkaStart reports whether Kafka clients see an offset as the start of the log although the log starts earlier. A
-// recent such offset counts too, because a step may lie between a client's ListOffsets and its next request.
-func (p *partition) isKafkaStart(offset int64) bool {
-	return offset == p.CompleteStart() || slices.Contains(p.stuck.recentStarts, offset)
 }

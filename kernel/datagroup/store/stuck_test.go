@@ -216,20 +216,84 @@ func TestNewGroupDoesNotHideUnsettledRecordsFromTheQuota(t *testing.T) {
 	}
 	q.consume(q.owner, oneOf(0, 100, 200, 300))
 
-	topics := []kernel.TopicID{q.topic}
-	kept := func() int64 {
-		stored, _ := q.g.StoredBytes([][]kernel.TopicID{topics})
-		return stored[0].Kept
-	}
 	wait.AtLeast(t, "the kept bytes", 800_000, func() int64 {
-		q.g.TrimHistory(topics, 1)
-		return kept()
+		q.g.TrimHistory([]kernel.TopicID{q.topic}, 1)
+		return q.kept()
 	})
 
 	q.addGroup("reader", false)
-	if got := kept(); got < 800_000 {
+	if got := q.kept(); got < 800_000 {
 		t.Errorf("kept bytes after a new group = %d, want at least the 800,000 that are unsettled", got)
 	}
+}
+
+// kept returns what the storage quota counts for the queue.
+func (q *stuckQueue) kept() int64 {
+	stored, _ := q.g.StoredBytes([][]kernel.TopicID{{q.topic}})
+	return stored[0].Kept
+}
+
+func TestQuotaCountsNoMoreThanTheSizeRetentionBehindAStuckRecord(t *testing.T) {
+	const limit = 400_000
+	t.Parallel()
+
+	for _, stuck := range []int64{0, 200} {
+		t.Run(fmt.Sprint("at offset ", stuck), func(t *testing.T) {
+			q := newStuckQueue(t, kernel.Retention{Bytes: limit})
+			for end := uint64(300); end <= 900; end += 300 { // the limit ends in the second of three runs
+				q.fill(end, 1000)
+			}
+			check := func(when string) {
+				t.Helper()
+				if got := q.kept(); got < limit || got > limit+limit/stepsPerLimit {
+					t.Errorf("kept bytes %s = %d, want at most an eighth more than %d", when, got, limit)
+				}
+			}
+
+			q.consume(q.owner, oneOf(stuck))
+			check("before the rewrite")
+
+			wait.AtLeast(t, "the complete start", 300, q.g.partition(q.part).CompleteStart)
+			q.awaitRounds()
+			check("after the rewrite")
+		})
+	}
+}
+
+func TestSizeRetentionDoesNotHideUnsettledRecordsFromTheQuota(t *testing.T) {
+	q := newStuckQueue(t, kernel.Retention{Bytes: 100_000})
+	for range 4 { // each large record is followed by many small ones
+		end := uint64(q.g.partition(q.part).Log.End())
+		publishRecords(t, q.g, q.g.Targets(q.part), end, end+1, func(n uint64) *kernel.Record { return incompressible(n, 200_000) })
+		q.fill(end+100, 1)
+	}
+	isStuck := oneOf(0, 100, 200, 300)
+	q.consume(q.owner, isStuck).Leave()
+	wait.AtLeast(t, "the kept bytes", 800_000, q.kept)
+
+	_, err := q.g.Rewind(soon(t), q.owner, kernel.Position{Kind: kernel.AtStart})
+	must(t, err)
+	q.consume(q.owner, isStuck)
+	if got := q.kept(); got < 800_000 {
+		t.Errorf("kept bytes after a rewind = %d, want at least the 800,000 that are unsettled", got)
+	}
+}
+
+func TestResetToAFormerEarliestOffsetKeepsTheStuckRecord(t *testing.T) {
+	q := newStuckQueue(t, kernel.RetainUsed)
+	q.fill(100, 1000)
+	q.consume(q.owner, oneOf(3, 50)).Leave()
+	q.awaitStored(3, 50, 99)
+
+	for _, offset := range []int64{4, 50, 98} {
+		_, err := q.g.RewindPartitions(soon(t), q.owner, map[int32]int64{0: offset})
+		must(t, err)
+		wantReadyCount(t, q.g, q.owner, 3)
+	}
+
+	_, err := q.g.RewindPartitions(soon(t), q.owner, map[int32]int64{0: 100})
+	must(t, err)
+	wantReadyCount(t, q.g, q.owner, 0)
 }
 
 func TestQueueThatIsBehindIsNotRewritten(t *testing.T) {
