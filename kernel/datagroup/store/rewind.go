@@ -33,8 +33,7 @@ func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Posit
 // of the log.
 //
 // The offsets are those of a Kafka client, for which the log starts with the complete history. That start stands for the
-// true start, because a reset to the earliest offset must not discard the unsettled records before it. So does every lower
-// offset, because it may have been the earliest offset when the client asked for that.
+// true start, because a reset to the earliest offset must not discard the unsettled records before it.
 func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) (restored int64, err error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
@@ -43,7 +42,7 @@ func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offse
 	return rep.seek(ctx, sg, func() map[int32]int64 {
 		offsets := maps.Clone(offsets)
 		for index, offset := range offsets {
-			if w := sg.window(index); w != nil && offset <= w.part.CompleteStart() {
+			if w := sg.window(index); w != nil && w.part.isKafkaStart(offset) {
 				offsets[index] = 0
 			}
 		}

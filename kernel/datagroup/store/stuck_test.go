@@ -285,15 +285,17 @@ func TestResetToAFormerEarliestOffsetKeepsTheStuckRecord(t *testing.T) {
 	q.consume(q.owner, oneOf(3, 50)).Leave()
 	q.awaitStored(3, 50, 99)
 
-	for _, offset := range []int64{4, 50, 98} {
+	for _, offset := range []int64{5, 50, 98, 99} {
 		_, err := q.g.RewindPartitions(soon(t), q.owner, map[int32]int64{0: offset})
 		must(t, err)
 		wantReadyCount(t, q.g, q.owner, 3)
 	}
 
-	_, err := q.g.RewindPartitions(soon(t), q.owner, map[int32]int64{0: 100})
-	must(t, err)
-	wantReadyCount(t, q.g, q.owner, 0)
+	for skipped, offset := range []int64{4, 51, 100} {
+		_, err := q.g.RewindPartitions(soon(t), q.owner, map[int32]int64{0: offset})
+		must(t, err)
+		wantReadyCount(t, q.g, q.owner, 2-skipped)
+	}
 }
 
 func TestQueueThatIsBehindIsNotRewritten(t *testing.T) {
