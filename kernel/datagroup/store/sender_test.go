@@ -46,7 +46,9 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 	}
 
 	equal := func(a, b kernel.Result) bool {
-		return a.Offset == b.Offset && a.Unmatched == b.Unmatched && errors.Is(a.Err, b.Err)
+		sameKind := kernel.CodeOf(a.Err) == kernel.CodeOf(b.Err) && kernel.CauseOf(a.Err) == kernel.CauseOf(b.Err)
+		sameError := (a.Err == nil) == (b.Err == nil) && sameKind
+		return a.Offset == b.Offset && a.Unmatched == b.Unmatched && sameError
 	}
 	if !slices.EqualFunc(got, want, equal) {
 		t.Errorf("remembered outcomes = %+v, want %+v", got, want)
