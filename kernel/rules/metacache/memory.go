@@ -12,7 +12,7 @@ import (
 // the routing table and the store, and depend on the catalog alone, so all nodes agree on them.
 const (
 	topicBytes          = 1536
-	partitionBytes      = 768
+	partitionBytes      = 960
 	shareGroupBytes     = 2048
 	sharePartitionBytes = 256
 	exchangeBytes       = 512
