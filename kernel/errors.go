@@ -98,7 +98,7 @@ func (e *Error) Error() string {
 }
 
 // Is lets errors.Is match an error against a target of the same Code and Cause, also if the error is a copy that came
-// from another node. A target without a Cause matches only itself, because the text of an error decides nothing.
+// from another node. A target without a Cause matches only itself: two errors are never compared by their text.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Cause != NoCause && t.Cause == e.Cause && t.Code == e.Code

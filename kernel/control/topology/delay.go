@@ -44,7 +44,7 @@ func (ch *change) addDelayTopic() error {
 
 // DiscardDelayed discards all delayed messages of a tenant, by replacing its delay topic with an empty one. Unlike a
 // trim, that cannot miss a message that is on its way from one level to the next. It works during a disk alarm.
-// The leader of the topic counts the messages.
+// The leader of the old topic adds its messages to the metric of discards.
 func (s *Service) DiscardDelayed(name string) error {
 	tenant, ok := s.view.Tenant(name)
 	if !ok {

@@ -220,8 +220,9 @@ func (s *shard) applyGaps(p *partition, gaps *fsm.Gaps, from int64) {
 }
 
 // isKafkaStart reports whether Kafka clients see an offset as the start of the log although the log starts earlier, or
-// may have done so. Steps, and even a restart, may lie between a client's ListOffsets and its next request. An offset that
-// directly follows a remaining record does not count, because that is how a client skips the record.
+// may have done so earlier. Between a client's ListOffsets and its next request, retention may remove further records, and
+// the node may restart. An offset that directly follows a remaining record does not count, because that is how a client
+// skips the record.
 func (p *partition) isKafkaStart(offset int64) bool {
 	start := p.CompleteStart()
 	followsRemoved := p.stuck.gaps.Count(offset-1, offset) > 0
