@@ -52,6 +52,9 @@ type CorruptionError struct {
 }
 
 func (e *CorruptionError) Error() string {
+	if e.First > e.Last {
+		return fmt.Sprintf("%v: %s at %d, %d bytes: %v", ErrCorrupt, e.File, e.Pos, e.Length, e.Err)
+	}
 	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v",
 		ErrCorrupt, e.File, e.Pos, e.Length, e.First, e.Last, e.Err)
 }

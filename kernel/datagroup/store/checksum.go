@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -28,8 +29,15 @@ type Checksum struct {
 // checksumTries limits rereads of a partition that is trimmed during the checksum.
 const checksumTries = 10
 
+// A checksum that finds a damaged segment repeats its read every repairPoll, for at most repairWait.
+const (
+	repairPoll = 20 * time.Millisecond
+	repairWait = 5 * time.Second
+)
+
 // Checksum reads a whole partition, and returns the checksums of its records and of its share groups' windows, all as of
-// one log index. Errors as for Partition.Read; CodeUnavailable if the group has stopped.
+// one log index. If it finds a damaged segment, it waits a few seconds for another replica's copy. Its errors are those
+// of Partition.Read, and CodeUnavailable if the group has stopped.
 func (rep *Replica) Checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
 	for range checksumTries {
 		if c, err = rep.checksum(ctx, id); kernel.CodeOf(err) != kernel.CodeOutOfRange {
@@ -61,7 +69,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	sum := xxhash.New()
 	var buf []byte
 	for at := c.Start; at < c.End; {
-		err = log.Await(ctx, func() (err error) {
+		err = rep.awaitRepair(ctx, func() (err error) {
 			buf, err = part.Read(at, 1<<20, buf[:0])
 			return err
 		})
@@ -94,6 +102,32 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	c.Records = sum.Sum64()
 	c.Windows, err = receive(ctx, windows)
 	return c, err
+}
+
+// awaitRepair is like log.Await, but also repeats read while a damaged segment may still arrive from another replica.
+// Often it is the checksum that discovers the damage. If it failed at once, a replica with a hundred damaged segments
+// would need a hundred requests, each of which reads everything again.
+func (rep *Replica) awaitRepair(ctx context.Context, read func() error) error {
+	repairCtx, cancel := context.WithTimeout(ctx, repairWait)
+	defer cancel()
+
+	for {
+		err := log.Await(ctx, read)
+		pending := log.AsPending(err)
+		isLocalDamage := pending != nil && pending.Ready == nil
+		if !isLocalDamage {
+			return err
+		}
+		if !rep.fetcher.Recoverable() {
+			return log.Await(ctx, read) // the repair may have ended since the read
+		}
+
+		select {
+		case <-time.After(repairPoll):
+		case <-repairCtx.Done():
+			return err
+		}
+	}
 }
 
 // sumRemaining adds the records of a batch that are neither below start nor in a gap. The batch itself differs between a

@@ -235,6 +235,41 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	consumer.Leave()
 }
 
+func TestOneChecksumRepairsEveryDamagedSegment(t *testing.T) {
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
+	defer c.close()
+
+	lead := c.leader()
+	leader := c.nodes[lead]
+	parts, _ := queue(t, leader, 1, 1, kernel.RetainDay)
+	for records := uint64(0); leader.Metrics().Checkpoints.Load() < 4; records += 50 {
+		publish(t, leader, leader.Targets(parts...), records, records+50)
+		waitForFlushes(t, leader)
+	}
+
+	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
+	for _, n := range c.nodes {
+		wait.For(t, "segments", func() bool { return len(n.fsm.Log().Segments()) >= 3 && n.FullyReplicated() })
+	}
+	want, err := leader.Checksum(soon(t), parts[0])
+	must(t, err)
+
+	damaged := (lead + 1) % 3
+	follower := c.nodes[damaged]
+	fetchedBefore := follower.Metrics().Repair.Pulled.Load()
+	for _, s := range follower.fsm.Log().Segments() {
+		c.corrupt(damaged, s.ID)
+	}
+
+	got, err := follower.Checksum(soon(t), parts[0])
+	if err != nil || got.Records != want.Records {
+		t.Fatalf("checksum of the damaged replica: got %x and error %v, want %x", got.Records, err, want.Records)
+	}
+	wait.For(t, "the fetches to be counted", func() bool {
+		return follower.Metrics().Repair.Pulled.Load() >= fetchedBefore+3
+	})
+}
+
 // TestMissingSegmentsDeletedOnPeers checks that a replica installs a newer checkpoint
 // when all peers have deleted the segments it lacks.
 func TestMissingSegmentsDeletedOnPeers(t *testing.T) {
