@@ -99,16 +99,6 @@ func partitionOfOffset(o consumergroup.Offset) datagroup.Partition {
 // check builds the response, and selects the offsets to store. refused is the error code of the whole group, or 0.
 func (commit *offsetCommit) check(c *conn, refused int16) {
 	req := commit.req
-	generation := req.Generation
-	if req.Version < 1 {
-		generation = -1
-	}
-	var notMember int16
-	if refused == 0 {
-		notMember = c.checkCommitter(req, generation)
-	}
-
-	var notCommitted []consumergroup.Offset
 	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
 	commit.resp = resp
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
@@ -132,11 +122,6 @@ func (commit *offsetCommit) check(c *conn, refused int16) {
 				rp.ErrorCode = code
 			case qp.Partition < 0 || qp.Partition >= t.Partitions:
 				rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
-			case notMember != 0:
-				rp.ErrorCode = notMember
-				notCommitted = append(notCommitted, consumergroup.Offset{Topic: t.ID, Partition: qp.Partition, Offset: qp.Offset})
-			case len(value(qp.Metadata)) > consumergroup.MaxOffsetMetadata:
-				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
 				commit.accepted = append(commit.accepted, consumergroup.Offset{
 					Topic:       t.ID,
@@ -150,13 +135,53 @@ func (commit *offsetCommit) check(c *conn, refused int16) {
 		}
 	}
 
-	c.recordRefusedCommit(req.Group, notCommitted, notMember)
+	if refused != 0 {
+		return
+	}
+	if notMember := c.checkCommitter(req, commit.accepted); notMember != 0 {
+		c.recordRefusedCommit(req.Group, commit.accepted, notMember)
+		commit.refuse(notMember, func(consumergroup.Offset) bool { return true })
+	}
+	commit.refuse(kerr.OffsetMetadataTooLarge.Code, func(o consumergroup.Offset) bool {
+		return len(o.Metadata) > consumergroup.MaxOffsetMetadata
+	})
 }
 
-// checkCommitter returns 0 if the member that a request names may commit offsets.
-func (c *conn) checkCommitter(req *kmsg.OffsetCommitRequest, generation int32) int16 {
+// refuse answers the accepted offsets that match with an error code, so that they are not stored.
+func (commit *offsetCommit) refuse(code int16, matches func(consumergroup.Offset) bool) {
+	kept := 0
+	for i, o := range commit.accepted {
+		if matches(o) {
+			*commit.codes[i] = code
+			continue
+		}
+		commit.accepted[kept] = o
+		commit.codes[kept] = commit.codes[i]
+		kept++
+	}
+
+	commit.accepted = commit.accepted[:kept]
+	commit.codes = commit.codes[:kept]
+}
+
+// partitionsOfOffsets returns the partition of each offset.
+func partitionsOfOffsets(offsets []consumergroup.Offset) []coordinator.Partition {
+	partitions := make([]coordinator.Partition, len(offsets))
+	for i, o := range offsets {
+		partitions[i] = coordinator.Partition{Topic: o.Topic, Index: o.Partition}
+	}
+	return partitions
+}
+
+// checkCommitter returns 0 if the member that a request names may commit the offsets.
+func (c *conn) checkCommitter(req *kmsg.OffsetCommitRequest, offsets []consumergroup.Offset) int16 {
+	generation := req.Generation
+	if req.Version < 1 {
+		generation = -1
+	}
+
 	key := c.groupKey(req.Group)
-	code := int16(c.srv.groups.Commit(key, req.MemberID, value(req.InstanceID), generation))
+	code := int16(c.srv.groups.Commit(key, req.MemberID, value(req.InstanceID), generation, partitionsOfOffsets(offsets)...))
 	if code != kerr.IllegalGeneration.Code {
 		return code
 	}

@@ -80,7 +80,7 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 		Offsets: offsets,
 		Verify:  req.Version < 5,
 		IsMember: func() error {
-			refused = c.checkTransactionalMember(req)
+			refused = c.checkTransactionalMember(req, offsets)
 			return kerr.ErrorForCode(refused)
 		},
 	}
@@ -100,9 +100,9 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 	return code
 }
 
-// checkTransactionalMember returns 0 if the consumer that a request names may commit offsets, or if
+// checkTransactionalMember returns 0 if the consumer that a request names may commit the offsets, or if
 // it names none.
-func (c *conn) checkTransactionalMember(req *kmsg.TxnOffsetCommitRequest) int16 {
+func (c *conn) checkTransactionalMember(req *kmsg.TxnOffsetCommitRequest, offsets []consumergroup.Offset) int16 {
 	if req.Version < 3 || (req.Generation < 0 && req.MemberID == "" && req.InstanceID == nil) {
 		return 0
 	}
@@ -110,7 +110,9 @@ func (c *conn) checkTransactionalMember(req *kmsg.TxnOffsetCommitRequest) int16 
 		return code
 	}
 
-	switch code := int16(c.srv.groups.Commit(c.groupKey(req.Group), req.MemberID, value(req.InstanceID), req.Generation)); code {
+	key := c.groupKey(req.Group)
+	code := int16(c.srv.groups.Commit(key, req.MemberID, value(req.InstanceID), req.Generation, partitionsOfOffsets(offsets)...))
+	switch code {
 	case kerr.RebalanceInProgress.Code: // the generation is current, which is all that Kafka checks
 		return 0
 	case kerr.StaleMemberEpoch.Code:

@@ -19,12 +19,20 @@ type consumerGroup struct {
 	epoch    int32
 	members  []*consumer // in join order
 	byID     map[string]*consumer
-	owners   map[Partition]*consumer // of assigned and revoking partitions
+	owners   map[Partition]ownership // of assigned and revoking partitions
 	names    map[TopicID]string      // of the topics that are subscribed to or owned
 	dirty    bool                    // changed since the last save began
 	saving   bool
 	inFlight []func(Error) // callbacks that wait for the save in progress
 	waiting  []func(Error) // callbacks that wait for the next save
+}
+
+// ownership says which member owns a partition. The zero value means that none does.
+type ownership struct {
+	member *consumer
+	// since is an epoch from which on the member has owned the partition without interruption. It is not persisted:
+	// a coordinator that loads the group uses the member's oldestEpoch.
+	since int32
 }
 
 // consumer is one member of a consumerGroup.
@@ -87,7 +95,7 @@ func newConsumerGroup(limits *Limits, out *outbox) *consumerGroup {
 		outbox: out,
 		limits: limits,
 		byID:   map[string]*consumer{},
-		owners: map[Partition]*consumer{},
+		owners: map[Partition]ownership{},
 		names:  map[TopicID]string{},
 	}
 }
@@ -221,7 +229,7 @@ func (g *consumerGroup) sender(q *ConsumerHeartbeat) (*consumer, Error) {
 
 	// The response that raised the member's epoch may have been lost, or enterGroupEpoch may have raised it without one.
 	isBehind := c.previousEpoch > 0 && c.previousEpoch <= q.Epoch && q.Epoch < c.epoch
-	if !isBehind || slices.ContainsFunc(q.Owned, func(p Partition) bool { return g.owners[p] != c }) {
+	if !isBehind || slices.ContainsFunc(q.Owned, func(p Partition) bool { return g.owners[p].member != c }) {
 		return nil, FencedMemberEpoch
 	}
 	return c, OK
@@ -249,6 +257,10 @@ func (g *consumerGroup) restart(c *consumer) {
 	c.deadline = time.Time{}
 	c.oldestEpoch = 0
 	g.dirty = true
+
+	for _, p := range slices.Concat(c.assigned, c.revoking) {
+		g.owners[p] = ownership{member: c, since: g.epoch}
+	}
 }
 
 // update replaces the details and the subscription of c with those of next, a modified copy. It
@@ -393,6 +405,24 @@ func (g *consumerGroup) commit(id, instance string, epoch int32, _ time.Time) Er
 		return OK
 	}
 	return StaleMemberEpoch
+}
+
+// hasOwnedSince reports whether a member has owned each of some partitions ever since one of its earlier epochs.
+//
+// A member that gives up a partition enters a new epoch, and learns of it only from the response to its heartbeat. Until
+// then it commits its other partitions with the earlier epoch. Nobody else has owned those, so the commit is safe (KIP-1251).
+func (g *consumerGroup) hasOwnedSince(id string, epoch int32, partitions []Partition) bool {
+	c := g.byID[id]
+	if c == nil || c.away || epoch >= c.epoch || len(partitions) == 0 {
+		return false
+	}
+
+	for _, p := range partitions {
+		if owner := g.owners[p]; owner.member != c || owner.since > epoch {
+			return false
+		}
+	}
+	return true
 }
 
 // expires returns when the member is removed unless it acts.

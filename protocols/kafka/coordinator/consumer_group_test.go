@@ -127,6 +127,51 @@ func TestPartitionsAreRevokedBeforeTheyAreAssigned(t *testing.T) {
 	})
 }
 
+func TestEarlierEpochCommitsOnlyPartitionsThatTheMemberHasKept(t *testing.T) {
+	withConsumerRig(t, func(r *consumerRig) {
+		a, b := newTestConsumer("a"), newTestConsumer("b")
+		r.beat(a, 4)
+		first, all := a.epoch, slices.Clone(a.told)
+		commit := func(partitions ...Partition) Error { return r.c.Commit(r.key, "a", "", first, partitions...) }
+
+		r.beat(b, 0)
+		r.beat(a, 2)
+		a.owned = a.told
+		r.beat(a, 2)
+		r.beat(b, 2)
+		kept, lost := split(all, a.told)
+		r.expect("commit of the partitions that a has kept", commit(kept...), OK)
+		r.expect("commit of a partition that a has lost", commit(lost[0]), StaleMemberEpoch)
+		r.expect("commit of both kinds", commit(all...), StaleMemberEpoch)
+		r.expect("commit of b for a partition of a", r.c.Commit(r.key, "b", "", first, kept...), StaleMemberEpoch)
+		r.expect("commit from a future epoch", r.c.Commit(r.key, "a", "", 99, kept...), StaleMemberEpoch)
+
+		<-r.start(b, LeaveEpoch)
+		r.beat(a, 4)
+		r.expect("commit of a partition that a has lost and received again", commit(lost[0]), StaleMemberEpoch)
+		r.expect("commit of the partitions that a has still kept", commit(kept...), OK)
+
+		r.failOver()
+		r.expect("commit of the lost partition at the next coordinator", commit(lost[0]), StaleMemberEpoch)
+	})
+}
+
+func TestEarlierEpochCannotCommitOnceTheMemberHasJoinedAgain(t *testing.T) {
+	withConsumerRig(t, func(r *consumerRig) {
+		a, b := newTestConsumer("a"), newTestConsumer("b")
+		r.beat(a, 4)
+		first := a.epoch
+		r.beat(b, 0)
+
+		a.owned = nil
+		joined := <-r.start(a, 0)
+		if len(joined.Assignment) == 0 {
+			t.Fatalf("second join: got %+v, want an assignment", joined)
+		}
+		r.expect("commit from before the second join", r.c.Commit(r.key, "a", "", first, joined.Assignment...), StaleMemberEpoch)
+	})
+}
+
 func TestMemberIsRemovedWhenItsTimeoutExpires(t *testing.T) {
 	withConsumerRig(t, func(r *consumerRig) {
 		a, b, c := newTestConsumer("a"), newTestConsumer("b"), newTestConsumer("c")

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -150,10 +151,10 @@ func (g *consumerGroup) index() error {
 
 		g.byID[c.id] = c
 		for _, p := range slices.Concat(c.assigned, c.revoking) {
-			if g.owners[p] != nil {
+			if g.owners[p].member != nil {
 				return fmt.Errorf("%w: partition %d of %q has two owners", errBadMetadata, p.Index, g.names[p.Topic])
 			}
-			g.owners[p] = c
+			g.owners[p] = ownership{member: c, since: cmp.Or(c.oldestEpoch, g.epoch)}
 		}
 
 		for _, p := range c.target {

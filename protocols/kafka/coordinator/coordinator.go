@@ -415,12 +415,20 @@ func (c *Coordinator) Leave(key Key, member, instance string) (err Error) {
 
 // Commit checks whether a member may commit offsets. A negative generation without a
 // member ID denotes a client that is not a group member. In a consumer group, generation is
-// the member epoch.
-func (c *Coordinator) Commit(key Key, member, instance string, generation int32) (err Error) {
+// the member epoch, and an earlier one is enough if the member has owned all the partitions of the commit since then.
+// Commit does not keep partitions.
+func (c *Coordinator) Commit(key Key, member, instance string, generation int32, partitions ...Partition) (err Error) {
 	if !validName(key.Group) {
 		return InvalidGroupID
 	}
-	e := c.apply(key, false, func(g *entry, now time.Time) { err = g.commit(member, instance, generation, now) })
+	e := c.apply(key, false, func(g *entry, now time.Time) {
+		err = g.commit(member, instance, generation, now)
+
+		consumers, ok := g.machine.(*consumerGroup)
+		if ok && err == StaleMemberEpoch && consumers.hasOwnedSince(member, generation, partitions) {
+			err = OK
+		}
+	})
 	switch {
 	case e == NotFound && generation < 0:
 		return OK

@@ -150,7 +150,7 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 	// During a cooperative rebalance, members own partitions that are in no assignment.
 	for _, lists := range [][][]Partition{assigned, claimed} {
 		for i, c := range g.members {
-			g.own(c, slices.DeleteFunc(lists[i], func(p Partition) bool { return g.owners[p] != nil }))
+			g.own(c, slices.DeleteFunc(lists[i], func(p Partition) bool { return g.owners[p].member != nil }))
 			c.target = c.assigned
 		}
 	}

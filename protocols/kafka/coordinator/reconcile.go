@@ -76,7 +76,7 @@ func (g *consumerGroup) enterGroupEpoch(c *consumer) {
 // available returns the partitions of a member's target that nobody owns.
 func (g *consumerGroup) available(c *consumer) (free []Partition) {
 	for _, p := range c.target {
-		if g.owners[p] == nil {
+		if g.owners[p].member == nil {
 			free = append(free, p)
 		}
 	}
@@ -86,7 +86,7 @@ func (g *consumerGroup) available(c *consumer) (free []Partition) {
 // own adds partitions that have no owner to a member's assignment.
 func (g *consumerGroup) own(c *consumer, list []Partition) {
 	for _, p := range list {
-		g.owners[p] = c
+		g.owners[p] = ownership{member: c, since: g.epoch}
 	}
 	c.assigned = toSet(slices.Concat(c.assigned, list))
 	c.acknowledged = false

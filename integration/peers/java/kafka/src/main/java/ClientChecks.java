@@ -105,10 +105,7 @@ public class ClientChecks {
                     members.forEach(member -> member.poll(POLL));
                     return isStable(members.size());
                 });
-                // The second member takes a partition from the first, whose commits are stale until it has heard its new epoch.
-                if (members.size() != 2) {
-                    members.forEach(Consumer::commitSync);
-                }
+                members.forEach(Consumer::commitSync);
             }
         } finally {
             members.forEach(Consumer::close);
