@@ -48,6 +48,8 @@ test-laws-long: # for the nightly workflow
 
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
 RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
+# It also leaves out these, which start no goroutines. CI runs their tests without the race detector.
+RACE_EXCLUDED += kernel/datagroup/store/internal/fsm kernel/rules/access sharegroup storage/checkpoint storage/keyfile storage/record storage/segment
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
 RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
 # The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (go.dev/issue/78156).
