@@ -147,7 +147,8 @@ func (commit *offsetCommit) check(c *conn, refused int16) {
 	})
 }
 
-// refuse answers the accepted offsets that match with an error code, so that they are not stored.
+// refuse removes the offsets for which matches returns true from those that will be stored, and sets code as their
+// error in the response.
 func (commit *offsetCommit) refuse(code int16, matches func(consumergroup.Offset) bool) {
 	kept := 0
 	for i, o := range commit.accepted {

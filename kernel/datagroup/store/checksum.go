@@ -29,7 +29,8 @@ type Checksum struct {
 // checksumTries limits rereads of a partition that is trimmed during the checksum.
 const checksumTries = 10
 
-// A checksum that finds a damaged segment repeats its read every repairPoll, for at most repairWait.
+// When Checksum finds a damaged segment, it reads again every repairPoll until the segment is repaired. It gives up if
+// one repair takes longer than repairWait. The repair continues, so a later call can succeed.
 const (
 	repairPoll = 20 * time.Millisecond
 	repairWait = 5 * time.Second
@@ -105,8 +106,8 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 }
 
 // awaitRepair is like log.Await, but also repeats read while a damaged segment may still arrive from another replica.
-// Often it is the checksum that discovers the damage. If it failed at once, a replica with a hundred damaged segments
-// would need a hundred requests, each of which reads everything again.
+// A segment is repaired only after a read has found the damage, and a checksum is often the first to read it. If the
+// checksum failed at the first damaged segment, an operator would have to repeat the request once for each such segment.
 func (rep *Replica) awaitRepair(ctx context.Context, read func() error) error {
 	repairCtx, cancel := context.WithTimeout(ctx, repairWait)
 	defer cancel()

@@ -30,7 +30,7 @@ type consumerGroup struct {
 // ownership says which member owns a partition. The zero value means that none does.
 type ownership struct {
 	member *consumer
-	// since is an epoch from which on the member has owned the partition without interruption. It is not persisted:
+	// The member has owned the partition without interruption from the member epoch since. This field is not persisted:
 	// a coordinator that loads the group uses the member's oldestEpoch.
 	since int32
 }

@@ -415,7 +415,8 @@ func (c *Coordinator) Leave(key Key, member, instance string) (err Error) {
 
 // Commit checks whether a member may commit offsets. A negative generation without a
 // member ID denotes a client that is not a group member. In a consumer group, generation is
-// the member epoch, and an earlier one is enough if the member has owned all the partitions of the commit since then.
+// the member epoch. An earlier member epoch is also accepted if the member has owned every one of the given partitions
+// without interruption since that epoch (KIP-1251).
 // Commit does not keep partitions.
 func (c *Coordinator) Commit(key Key, member, instance string, generation int32, partitions ...Partition) (err Error) {
 	if !validName(key.Group) {
