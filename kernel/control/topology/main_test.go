@@ -1,9 +1,0 @@
-package topology_test
-
-import (
-	"testing"
-
-	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
-)
-
-func TestMain(m *testing.M) { brokertest.Main(m) }
