@@ -3,7 +3,7 @@
 .PHONY: generate
 generate: ## regenerate the OpenAPI file from the declarations, and the protobuf and gRPC code from the .proto files
 	$(GO) run ./protocols/admin/api/openapi
-	$(GO) tool -modfile=.ci/tools/go.mod buf generate --template .ci/tools/buf.gen.yaml
+	$(BUF) generate --template .ci/tools/buf.gen.yaml
 
 .PHONY: formats test-rollback
 formats: build ## rewrite the fixtures, golden files and protobuf baseline of an unreleased cluster version; needs `make clients`

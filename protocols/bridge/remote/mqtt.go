@@ -279,7 +279,12 @@ const subscribeWait = time.Second
 // arrive buffers a message. The client keeps the packet until it is acknowledged.
 func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 	p := received.Packet
-	properties := p.Packet().Properties.Pack(packets.PUBLISH)
+	properties, err := p.Packet().Properties.Pack(packets.PUBLISH)
+	if err != nil {
+		s.fail(err) // the message stays unacknowledged at its broker
+		return false, err
+	}
+
 	publication := mqtt.Publication{
 		Topic:      p.Topic,
 		QoS:        min(p.QoS, bridgeQoS),
@@ -363,7 +368,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	defer t.idle()
 
 	var packetsSent []*packets.Publish
-	var acks []chan packets.ControlPacket
+	var acks []<-chan packets.ControlPacket
 	for _, m := range batch {
 		if len(acks) > 0 && m.Expired() { // while it waited for the earlier ones
 			m.Err = shovel.ErrPostponed
@@ -377,8 +382,8 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 			break
 		}
 
-		ack := make(chan packets.ControlPacket, 1)
-		if err = t.session.AddToSession(ctx, p, ack); err == nil {
+		ack, err := t.session.AddToSession(ctx, p)
+		if err == nil {
 			_, err = p.WriteTo(t.conn)
 		}
 		if err != nil {
