@@ -241,6 +241,8 @@ func (n *Node) transport(group uint32) func() (raft.Transport, error) {
 	return func() (raft.Transport, error) { return n.Cluster.Transport(group, n.Epoch(group)) }
 }
 
+var _ store.ProgressSource = (*cluster.Manager)(nil)
+
 // source is where the data group gets segments that this node lacks.
 func (n *Node) source() store.Source {
 	if n.Cluster == nil {

@@ -170,7 +170,8 @@ func (n *Node) clusterGroup(r Replica) *cluster.Replica {
 		Barrier:         r.Store.Checkpoint,
 		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
 		MissingBytes:    r.Store.MissingBytes,
-		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },
+		FetchedBytes:    r.Store.Metrics().Repair.NewBytes.Load,
+		Segment:         func(to string, id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(to, id) },
 		Backup:          func(ctx context.Context, w io.Writer) error { return backup.Send(ctx, n.fs, r.Store, w) },
 		HandOver:        func(ctx context.Context, to string) error { return n.transferTo(ctx, r, to) },
 	}

@@ -104,9 +104,11 @@ type Replica struct {
 	FullyReplicated func() bool
 	// MissingBytes returns the size of the segment files that the replica lacks. It may be nil.
 	MissingBytes func() int64
-	// Segment opens a segment and returns its size in bytes. The segment is not deleted
+	// FetchedBytes returns how many new bytes of segment files the replica has fetched since it was opened. It may be nil.
+	FetchedBytes func() uint64
+	// Segment opens a segment for the peer with the Raft ID to, and returns its size in bytes. The segment is not deleted
 	// while it is open. It is nil if the group has no segments.
-	Segment func(id uint64) (Segment, int64, error)
+	Segment func(to string, id uint64) (Segment, int64, error)
 	// Barrier is called on the leader and returns an index that covers every write
 	// confirmed before the call.
 	Barrier func(ctx context.Context) (uint64, error)

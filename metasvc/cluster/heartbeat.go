@@ -584,6 +584,9 @@ func (mgr *Manager) groupInfo(r *Replica) *GroupInfo {
 	if r.MissingBytes != nil {
 		one.MissingBytes = r.MissingBytes()
 	}
+	if r.FetchedBytes != nil {
+		one.FetchedBytes = r.FetchedBytes()
+	}
 	if meter := mgr.meter.Load(); meter != nil {
 		one.DiskBytes = (*meter).DiskBytes(r.ID)
 	}

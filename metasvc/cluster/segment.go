@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 const (
@@ -60,6 +61,20 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	}
 
 	return nil, errors.Join(errs...)
+}
+
+// Progress implements store.ProgressSource. It adds up what all replicas of the peer have fetched, because they share
+// the link and wait for each other's streams.
+func (mgr *Manager) Progress(group uint32, raftID string) (progress raftgroup.Progress, known bool) {
+	for _, g := range mgr.fresh(raftID).GetGroups() {
+		progress.Fetched += g.FetchedBytes
+		if g.Group == group {
+			progress.Applied = g.Applied
+			progress.Complete = g.FullyReplicated
+			known = true
+		}
+	}
+	return progress, known
 }
 
 // peerTurns counts the requests for each segment, to choose the peer that is asked first. With a single counter, two
@@ -197,7 +212,7 @@ func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) erro
 		return stream.Context().Err()
 	}
 
-	file, size, err := r.Segment(req.Id)
+	file, size, err := r.Segment(from.Raft, req.Id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return status.Error(codes.NotFound, err.Error())
 	}

@@ -23,7 +23,7 @@ func (file) Close() error { return nil }
 func (m *member) holds(segments map[uint64][]byte, opened *atomic.Int32) {
 	r := *m.node.replicas.Load()
 	r.Groups = slices.Clone(r.Groups)
-	r.Groups[1].Segment = func(id uint64) (Segment, int64, error) {
+	r.Groups[1].Segment = func(_ string, id uint64) (Segment, int64, error) {
 		b, ok := segments[id]
 		if !ok {
 			return nil, 0, fmt.Errorf("segment %d: %w", id, fs.ErrNotExist)
@@ -100,7 +100,7 @@ func TestSentSegmentIsClosed(t *testing.T) {
 	closed := make(chan struct{}, 1)
 	r := *list[1].node.replicas.Load()
 	r.Groups = slices.Clone(r.Groups)
-	r.Groups[1].Segment = func(uint64) (Segment, int64, error) {
+	r.Groups[1].Segment = func(string, uint64) (Segment, int64, error) {
 		return notifyingSegment{bytes.NewReader(content), closed}, int64(len(content)), nil
 	}
 	list[1].node.replicas.Store(&r)
@@ -134,7 +134,7 @@ func TestStalledSegmentStreamsTimeOut(t *testing.T) {
 	closed := make(chan struct{}, 1024)
 	r := *list[1].node.replicas.Load()
 	r.Groups = slices.Clone(r.Groups)
-	r.Groups[1].Segment = func(uint64) (Segment, int64, error) {
+	r.Groups[1].Segment = func(string, uint64) (Segment, int64, error) {
 		return notifyingSegment{bytes.NewReader(content), closed}, int64(len(content)), nil
 	}
 	list[1].node.stall = 200 * time.Millisecond

@@ -14,6 +14,8 @@ import (
 // attached files (8 bytes, little endian), the header and configuration, the payload,
 // and the attached files.
 type Transfer struct {
+	Index uint64 // of the checkpoint
+
 	parts   []*io.SectionReader
 	closers []io.Closer
 	size    int64
@@ -32,7 +34,7 @@ func (s *Store) Send() (*Transfer, error) {
 		return nil, err
 	}
 
-	out := &Transfer{closers: []io.Closer{r}}
+	out := &Transfer{Index: m.Index, closers: []io.Closer{r}}
 	head := append(binary.LittleEndian.AppendUint64(nil, uint64(m.Size)), encodeHeader(m)...)
 	out.add(io.NewSectionReader(bytes.NewReader(head), 0, int64(len(head))))
 

@@ -81,3 +81,11 @@ type Stats struct {
 	AppliedIndex uint64
 	LogBytes     int64
 }
+
+// Progress is what a member reports about its work on a checkpoint that it was sent.
+type Progress struct {
+	Applied  uint64 // last applied index
+	Complete bool   // it has every file that its state refers to
+	// Fetched rises whenever the member's node stores new bytes of such files, for any group and from any peer.
+	Fetched uint64
+}

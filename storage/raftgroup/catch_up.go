@@ -30,6 +30,7 @@ type catchUpTransport struct {
 	most        uint64                                // entries per append
 	extendBatch func(*raft.AppendEntriesRequest, int) // see Group.extendBatch
 	synced      func(uint64) uint64                   // see wal.Group.LimitToSynced
+	onSend      func(string, uint64) func(bool)       // see Config.OnSend
 
 	period time.Duration // heartbeat period
 
@@ -79,6 +80,7 @@ func newCatchUpTransport(
 		last:           last,
 		extendBatch:    extendBatch,
 		synced:         cfg.Group.LimitToSynced,
+		onSend:         cfg.OnSend,
 		most:           uint64(cfg.MaxAppendEntries),
 		period:         cfg.Timing.Heartbeat / heartbeatDivisor,
 		timeout:        cfg.Timing.Heartbeat,
@@ -257,7 +259,14 @@ func (t *catchUpTransport) InstallSnapshot(
 	if !t.awaitReachable(id) {
 		return errUnreachable
 	}
-	return t.leaseTransport.InstallSnapshot(id, addr, req, resp, data)
+
+	end := func(bool) {}
+	if t.onSend != nil {
+		end = t.onSend(string(id), req.LastLogIndex)
+	}
+	err := t.leaseTransport.InstallSnapshot(id, addr, req, resp, data)
+	end(err == nil && resp.Success)
+	return err
 }
 
 // AppendEntriesPipeline implements raft.Transport.

@@ -45,6 +45,10 @@ type Config struct {
 	// block. It may be nil.
 	OnLease func()
 
+	// OnSend is called before the checkpoint at index is sent to the reachable member with the Raft ID to. The group
+	// calls end when the transfer is over. OnSend may be nil.
+	OnSend func(to string, index uint64) (end func(arrived bool))
+
 	// Mono is the monotonic clock of the lease, in nanoseconds from any origin. The
 	// default origin is the call to Open.
 	Mono func() int64

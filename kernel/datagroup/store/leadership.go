@@ -175,7 +175,7 @@ func (rep *Replica) checkMembership() {
 	if !alone {
 		rep.transferIfStuck(lacking)
 	}
-	rep.sent.Expire(rep.clock.mono())
+	rep.sent.Update(rep.clock.mono(), rep.peerProgress)
 }
 
 // A paused or partitioned leader may not know that it was replaced. It therefore

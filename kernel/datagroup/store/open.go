@@ -44,6 +44,7 @@ func Open(cfg Config) (*Replica, error) {
 		Logger:      cfg.Logger,
 		Recovered:   cfg.Raft.Recovered,
 		OnLease:     g.onLease,
+		OnSend:      g.beginSending,
 		Mono:        g.clock.mono,
 		Watch: func(l raftgroup.Leadership) {
 			<-wired

@@ -265,7 +265,7 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 		if g == nil || (n.self+1+i)%3 == n.self || group != 1 {
 			continue
 		}
-		f, size, err := g.OpenSegment(id)
+		f, size, err := g.OpenSegment("peer", id)
 		if err != nil {
 			if !errors.Is(err, fs.ErrNotExist) {
 				failure = err

@@ -37,13 +37,13 @@ func (rep *Replica) MissingBytes() (size int64) {
 	return size
 }
 
-// OpenSegment opens what a peer asks for with the ID of a repair.Request: a segment file or a checkpoint.
+// OpenSegment opens what the peer with the Raft ID to asks for with the ID of a repair.Request: a segment or a checkpoint.
 // The file is not deleted until it is closed. The error matches fs.ErrNotExist only if waiting for this
 // replica would not help the peer.
-func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
+func (rep *Replica) OpenSegment(to string, id uint64) (f SegmentFile, size int64, err error) {
 	request := repair.ParseRequest(id)
 	if request.Kind != repair.SegmentFile && request.Kind != repair.VerifiedSegment {
-		return rep.openCheckpoint(request)
+		return rep.openCheckpoint(to, request)
 	}
 
 	r, release, err := rep.fsm.Log().Send(request.Index)
@@ -85,7 +85,6 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		}
 	}
 
-	rep.sent.Touch(request.Index, rep.clock.mono())
 	return &sentSegment{
 		SectionReader: r,
 		release:       sync.OnceFunc(release),
@@ -152,7 +151,7 @@ func (rep *Replica) requestCheckpoint() {
 }
 
 // openCheckpoint opens the newest checkpoint for a peer, if that helps the peer.
-func (rep *Replica) openCheckpoint(request repair.Request) (SegmentFile, int64, error) {
+func (rep *Replica) openCheckpoint(to string, request repair.Request) (SegmentFile, int64, error) {
 	if rep.snapshots == nil {
 		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
 	}
@@ -165,7 +164,7 @@ func (rep *Replica) openCheckpoint(request repair.Request) (SegmentFile, int64, 
 		//nolint:errorlint // a missing file must not count as an answer
 		return nil, 0, fmt.Errorf("store: send checkpoint: %v", err)
 	}
-	return t, t.Size(), nil
+	return &sentCheckpoint{Transfer: t, end: rep.beginSending(to, t.Index)}, t.Size(), nil
 }
 
 // sentSegment releases its segment when it is closed.
@@ -199,13 +198,9 @@ func (rep *Replica) installer(rg *raftgroup.Group) func(io.Reader) error {
 	}
 }
 
-// attached returns the files to send after a checkpoint's payload and protects its
-// segments.
+// attached returns the files to send after a checkpoint's payload.
 func (rep *Replica) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
-	names, sv, err := snapshot.Attached(rep.kv, m, payload)
-	if err == nil {
-		rep.sent.Keep(sv.Manifest, rep.fsm.Log(), rep.clock.mono())
-	}
+	names, _, err := snapshot.Attached(rep.kv, m, payload)
 	return names, err
 }
 

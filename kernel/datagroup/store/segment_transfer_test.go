@@ -30,6 +30,21 @@ func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other in
 	return lead, away, other
 }
 
+func TestReplicaThatIsDownDoesNotStopCompaction(t *testing.T) {
+	slow.Skip(t)
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
+	defer c.close()
+	parts, _ := queue(t, c.nodes[c.leader()], 1, 1, kernel.RetainDay)
+	lead, _, _ := c.lag(parts, 0)
+
+	g := c.nodes[lead]
+	_, opened, err := g.snapshots.Store.Export(g.snapshots.Store.List()[0].ID()) // as Raft does before each attempt
+	must(t, err)
+	must(t, opened.Close())
+
+	wait.For(t, "compaction to be allowed", func() bool { return !g.sent.Any() })
+}
+
 // TestLaggingReplica checks that a lagging follower installs a checkpoint, reports
 // missing records as unavailable, resumes interrupted segment fetches and converges.
 func TestLaggingReplica(t *testing.T) {
@@ -60,7 +75,7 @@ func TestLaggingReplica(t *testing.T) {
 	_, err = p.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
 	missing := late.fsm.Log().Missing()
-	if _, _, err := late.OpenSegment(missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
+	if _, _, err := late.OpenSegment("peer", missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("OpenSegment of a missing segment = %v, want ErrNotExist", err)
 	}
 	if !c.nodes[lead].sent.Any() && !c.nodes[other].sent.Any() {
@@ -310,9 +325,9 @@ func goneSegments(t *testing.T) bool {
 		publish(t, g, g.Targets(parts...), records, records+50)
 		records += 50
 		for _, i := range []int{lead, other} {
-			c.nodes[i].sent.Expire(1 << 62)
+			c.nodes[i].sent.Update(1<<62, c.nodes[i].peerProgress)
 			for _, lost := range missing {
-				if f, _, err := c.nodes[i].OpenSegment(lost.ID); err == nil {
+				if f, _, err := c.nodes[i].OpenSegment("peer", lost.ID); err == nil {
 					must(t, f.Close())
 					return false
 				}
@@ -390,7 +405,7 @@ func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 	check := func(what string, segment uint64, want string) {
 		t.Helper()
 		got := "retry"
-		f, _, err := follower.OpenSegment(repair.Request{Kind: repair.CheckpointWithout, Index: segment}.ID())
+		f, _, err := follower.OpenSegment("peer", repair.Request{Kind: repair.CheckpointWithout, Index: segment}.ID())
 		if err == nil {
 			got = "sent"
 			must(t, f.Close())

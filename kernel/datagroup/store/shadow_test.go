@@ -284,6 +284,7 @@ func (s *shadow) restore() {
 	if len(list) == 0 || list[0].Index <= s.g.fsm.Index() {
 		return
 	}
+	defer s.peer.g.beginSending("peer", list[0].Index)(true)
 	meta, r, err := s.peer.store.Export(list[0].ID())
 	must(s.t, err)
 	w, err := s.store.Create(checkpoint.Meta{Index: meta.Index, Term: meta.Term})
@@ -326,7 +327,7 @@ func (s *shadow) withCompleter(fn func() error) error {
 
 // Segment reads a segment from the peer and truncates it at random.
 func (s *shadow) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.ReadCloser, error) {
-	f, size, err := s.peer.g.OpenSegment(id)
+	f, size, err := s.peer.g.OpenSegment("peer", id)
 	if err != nil {
 		return nil, err
 	}

@@ -217,7 +217,7 @@ func TestVerifiedSegmentIsSentFromTheFileThatWasChecked(t *testing.T) {
 	name := g.fsm.Log().Path(id)
 
 	send := func(kind repair.RequestKind) []byte {
-		f, size, err := g.OpenSegment(repair.Request{Kind: kind, Index: id}.ID())
+		f, size, err := g.OpenSegment("peer", repair.Request{Kind: kind, Index: id}.ID())
 		must(t, err)
 		data, err := io.ReadAll(io.NewSectionReader(f, 0, size))
 		must(t, errors.Join(err, f.Close()))
@@ -256,7 +256,7 @@ func TestReplicaAnswersThatItHasNoCopyOfADamagedSegmentWithoutLiveRecords(t *tes
 	})
 	must(t, disk.Remove(records.Path(st.ID)))
 
-	if _, _, err := g.OpenSegment(st.ID); !errors.Is(err, fs.ErrNotExist) {
+	if _, _, err := g.OpenSegment("peer", st.ID); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("OpenSegment = %v, want ErrNotExist", err)
 	}
 }
@@ -269,7 +269,7 @@ func TestCheckpointReplacesASegmentWhoseFileIsKeptOnlyForAPeer(t *testing.T) {
 	writeSegments(t, g, parts, 1)
 	records := g.fsm.Log()
 	st := records.Segments()[0]
-	g.sent.Keep(&log.Manifest{Segments: []log.SegmentMeta{st.SegmentMeta}}, records, g.clock.mono())
+	defer records.Pin(&log.Manifest{Segments: []log.SegmentMeta{st.SegmentMeta}})()
 
 	request := repair.Request{Kind: repair.CheckpointWithout, Index: st.ID}
 	if err := g.checkRequest(request); !errors.Is(err, fs.ErrNotExist) {

@@ -117,7 +117,7 @@ func (n *worldReplica) Segment(_ context.Context, _ uint32, id uint64, from int6
 			continue
 		}
 
-		f, size, err := o.replica(n.data).g.OpenSegment(id)
+		f, size, err := o.replica(n.data).g.OpenSegment("peer", id)
 		if err != nil {
 			all = all && errors.Is(err, fs.ErrNotExist)
 			continue

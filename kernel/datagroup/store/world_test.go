@@ -308,6 +308,7 @@ func (n *worldReplica) open() error {
 	n.raft, err = n.data.net.Start(n.i, raftsim.SimConfig{
 		Log:         entries,
 		Checkpoints: store,
+		OnSend:      g.beginSending,
 		Machine:     worldMachine{n},
 		Restored:    meta,
 		KeepBytes:   1,

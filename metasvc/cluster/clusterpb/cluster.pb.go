@@ -915,6 +915,7 @@ type GroupInfo struct {
 	Committed       bool                   `protobuf:"varint,11,opt,name=committed,proto3" json:"committed,omitempty"`                           // that configuration is committed
 	Behind          []string               `protobuf:"bytes,12,rep,name=behind,proto3" json:"behind,omitempty"`                                  // lagging members; set only by the leader
 	MissingBytes    int64                  `protobuf:"varint,13,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"` // size of the segment files that the replica has yet to fetch
+	FetchedBytes    uint64                 `protobuf:"varint,14,opt,name=fetched_bytes,json=fetchedBytes,proto3" json:"fetched_bytes,omitempty"` // new bytes of segment files that it has stored since it was opened
 	Epoch           uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	LastTerm        uint64                 `protobuf:"varint,21,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`    // term of the last log entry
 	Load            *LoadReport            `protobuf:"bytes,50,opt,name=load,proto3" json:"load,omitempty"`                             // set by the leader of a data group, once it has measured it
@@ -1040,6 +1041,13 @@ func (x *GroupInfo) GetBehind() []string {
 func (x *GroupInfo) GetMissingBytes() int64 {
 	if x != nil {
 		return x.MissingBytes
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetFetchedBytes() uint64 {
+	if x != nil {
+		return x.FetchedBytes
 	}
 	return 0
 }
@@ -1909,7 +1917,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"LoadReport\x12\x16\n" +
 	"\x06values\x18\x01 \x03(\x01R\x06values\x12#\n" +
 	"\rgroup_records\x18\x02 \x01(\rR\fgroupRecords\x12\x16\n" +
-	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\xe4\x03\n" +
+	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\x89\x04\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x12\n" +
@@ -1924,7 +1932,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	" \x03(\tR\blearners\x12\x1c\n" +
 	"\tcommitted\x18\v \x01(\bR\tcommitted\x12\x16\n" +
 	"\x06behind\x18\f \x03(\tR\x06behind\x12#\n" +
-	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\x12\x14\n" +
+	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\x12#\n" +
+	"\rfetched_bytes\x18\x0e \x01(\x04R\ffetchedBytes\x12\x14\n" +
 	"\x05epoch\x18\x14 \x01(\rR\x05epoch\x12\x1b\n" +
 	"\tlast_term\x18\x15 \x01(\x04R\blastTerm\x12/\n" +
 	"\x04load\x182 \x01(\v2\x1b.trivium.cluster.LoadReportR\x04load\x12\x1d\n" +

@@ -19,10 +19,11 @@ import (
 type SimConfig struct {
 	Log         *wal.Group
 	Checkpoints *checkpoint.Store
-	Machine     raftgroup.Machine // holds the state as of Restored
-	Restored    checkpoint.Meta   // the newest one of Checkpoints; zero for none
-	KeepBytes   int64             // log retained before a checkpoint
-	Mono        func() int64      // the node's clock: ns since its start
+	Machine     raftgroup.Machine                                      // holds the state as of Restored
+	Restored    checkpoint.Meta                                        // the newest one of Checkpoints; zero for none
+	KeepBytes   int64                                                  // log retained before a checkpoint
+	OnSend      func(to string, index uint64) (end func(arrived bool)) // see raftgroup.Config; may be nil
+	Mono        func() int64                                           // the node's clock: ns since its start
 	Watch       func(raftgroup.Leadership)
 	OnLease     func()
 }
@@ -472,6 +473,9 @@ func (n *SimNode) sendCheckpoint(to int) {
 	payload, err := io.ReadAll(r)
 	if !n.ok(errors.Join(err, r.Close())) {
 		return
+	}
+	if n.cfg.OnSend != nil {
+		n.cfg.OnSend(fmt.Sprint(to), m.Index)(true)
 	}
 	n.net.send(simMessage{from: n.self, to: to, kind: simInstall, term: n.term, meta: m, payload: payload})
 }

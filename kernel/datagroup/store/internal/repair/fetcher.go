@@ -51,6 +51,7 @@ type Fetcher struct {
 	suspects map[uint64]*suspect   // by segment
 	answers  map[uint64]answer     // of the peers, by segment
 	verify   map[uint64]bool       // segments of which a peer has sent a corrupt or incomplete copy
+	reached  map[uint64]int64      // by segment: the most bytes that any attempt to fetch it has stored
 	entries  error                 // why a log entry cannot be read, or nil
 	lacking  int64                 // since when the replica has not been whole, or 0
 	stuck    Stuck
@@ -83,6 +84,7 @@ type SegmentStore interface {
 type Metrics struct {
 	Pulled      atomic.Uint64 // segments fetched
 	PulledBytes atomic.Uint64
+	NewBytes    atomic.Uint64 // fetched and stored, without those that an earlier attempt had stored too
 	Rebased     atomic.Uint64 // checkpoints installed because no peer had a missing segment
 }
 
@@ -97,6 +99,7 @@ func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metric
 		Wake:     make(chan struct{}, 1),
 		suspects: make(map[uint64]*suspect),
 		answers:  make(map[uint64]answer),
+		reached:  make(map[uint64]int64),
 		verify:   make(map[uint64]bool),
 	}
 }
@@ -181,6 +184,7 @@ func (f *Fetcher) forget(id uint64) {
 	delete(f.suspects, id)
 	delete(f.answers, id)
 	delete(f.verify, id)
+	delete(f.reached, id)
 }
 
 // NeedInput schedules the fetch of a segment that a merge or a compaction step cannot read, even if it has no live
@@ -265,6 +269,7 @@ func (f *Fetcher) receive(ctx context.Context, id uint64, fetch *log.Fetch) erro
 			if _, err := fetch.Write(buf[:n]); err != nil {
 				return errors.Join(err, r.Close())
 			}
+			f.countStored(id, fetch.Offset())
 		}
 
 		if errors.Is(err, io.EOF) && fetch.Offset() < fetch.Size() {
@@ -279,6 +284,17 @@ func (f *Fetcher) receive(ctx context.Context, id uint64, fetch *log.Fetch) erro
 	}
 
 	return r.Close()
+}
+
+// countStored updates Metrics.NewBytes after a segment has been stored up to offset.
+func (f *Fetcher) countStored(id uint64, offset int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if gain := offset - f.reached[id]; gain > 0 {
+		f.reached[id] = offset
+		f.metrics.NewBytes.Add(uint64(gain))
+	}
 }
 
 func (f *Fetcher) pace(n int) error {
