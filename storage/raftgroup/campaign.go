@@ -166,6 +166,10 @@ func (t *campaignTransport) RequestVote(
 	req *raft.RequestVoteRequest,
 	resp *raft.RequestVoteResponse,
 ) error {
+	if req.LeadershipTransfer && req.Term > t.g.transferred.Load()+1 {
+		return errTransferOver // another election has overtaken the TimeoutNow, and its winner may hold a lease
+	}
+
 	t.mu.Lock()
 	if t.extended {
 		t.restartTimer(false)

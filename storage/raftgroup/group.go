@@ -44,6 +44,10 @@ type Group struct {
 	current   atomic.Pointer[raft.Transport]
 	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
 	measured  atomic.Pointer[roundTripper]     // the transport that sent wraps, if it measures round-trip times
+	inbound   atomic.Pointer[inboundTransport] // the innermost wrapper of the current transport; nil without peers
+
+	succession  atomic.Pointer[succession] // the last replacement of a crashed leader; may be nil
+	transferred atomic.Uint64              // the term that the last TimeoutNow was meant to end
 
 	notify   chan bool             // from the library: leadership won or lost
 	observed chan raft.Observation // from the library: the leader has changed
@@ -173,8 +177,9 @@ func (g *Group) transport() (raft.Transport, error) {
 		return nil, fmt.Errorf("raftgroup: transport %T does not support pre-vote or cannot be closed", t)
 	}
 
-	peers = newInboundTransport(peers, g)
-	peers = &campaignTransport{peerTransport: peers, g: g}
+	inbound := newInboundTransport(peers, g)
+	g.inbound.Store(inbound)
+	peers = &campaignTransport{peerTransport: inbound, g: g}
 	peers = &muteTransport{peerTransport: peers, lease: g.lease}
 	sent := newCatchUpTransport(&leaseTransport{peers, g.lease}, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)

@@ -116,10 +116,14 @@ func (t *inboundTransport) run(stopped <-chan struct{}) {
 	}
 }
 
-// admit queues a request, unless it can be refused at once.
+// admit queues a request, unless it can be answered at once.
 func (t *inboundTransport) admit(rpc raft.RPC) (queued bool) {
-	if t.refusePreVote(rpc) || t.refuseLateTransfer(rpc) {
+	if t.answerPoll(rpc) || t.refuseCrashedLeader(rpc) || t.refusePreVote(rpc) || t.refuseLateTransfer(rpc) {
 		return false
+	}
+
+	if req, ok := rpc.Command.(*raft.TimeoutNowRequest); ok {
+		t.g.transferred.Store(t.termEndedBy(req))
 	}
 	if t.isTransfer(rpc) {
 		t.g.store.guard.release()

@@ -36,7 +36,8 @@ type Lease struct {
 	voter     bool   // this node is a voter
 	others    []string
 	accepted  map[string]acceptance
-	times     []int64 // scratch
+	notBefore map[string]int64 // by member: answers to requests that were sent earlier do not count
+	times     []int64          // scratch
 }
 
 // acceptance is the newest append that a voter has accepted.
@@ -48,11 +49,12 @@ type acceptance struct {
 // NewLease returns an inactive lease that uses the clock, timing and node ID of cfg.
 func NewLease(cfg *Config) *Lease {
 	l := &Lease{
-		now:      cfg.Mono,
-		length:   int64(cfg.Timing.Lease),
-		self:     cfg.NodeID,
-		renewed:  cfg.OnLease,
-		accepted: make(map[string]acceptance),
+		now:       cfg.Mono,
+		length:    int64(cfg.Timing.Lease),
+		self:      cfg.NodeID,
+		renewed:   cfg.OnLease,
+		accepted:  make(map[string]acceptance),
+		notBefore: make(map[string]int64),
 	}
 	if l.now == nil {
 		start := time.Now()
@@ -99,11 +101,24 @@ func (l *Lease) hasOtherVoters() bool {
 // Acked records that a member has accepted an append sent at the given time.
 func (l *Lease) Acked(id string, term uint64, sent int64) {
 	l.mu.Lock()
-	if a := l.accepted[id]; term < a.term || (term == a.term && sent <= a.sent) {
+	a := l.accepted[id]
+	outdated := term < a.term || (term == a.term && sent <= a.sent)
+	if outdated || sent < l.notBefore[id] {
 		l.mu.Unlock()
 		return
 	}
 	l.accepted[id] = acceptance{term, sent}
+	l.updateAndUnlock()
+}
+
+// IgnoreEarlierAnswers makes the lease ignore a member's answers to all requests that have been sent so far, including
+// answers that have yet to arrive. It must be called when that member may take this node for crashed, and so may vote
+// without waiting. This node remains the leader, and the answer to its next heartbeat counts again.
+func (g *Group) IgnoreEarlierAnswers(id string) {
+	l := g.lease
+	l.mu.Lock()
+	l.notBefore[id] = l.now() + 1
+	delete(l.accepted, id)
 	l.updateAndUnlock()
 }
 

@@ -16,11 +16,12 @@ import (
 // response.
 //
 // TimeoutNow lets its receiver win an election at once, although the voters have just renewed a lease. It can arrive
-// at any time after it was sent. Three rules keep leases exclusive:
+// at any time after it was sent. Four rules keep leases exclusive:
 //
 //   - TimeoutNow is sent only during a transfer, while the lease is suspended.
 //   - A leader that may have sent it abandons its term, even if the transfer fails.
 //   - The request names that term, and a receiver that knows a later one refuses it.
+//   - The receiver asks for such votes only in the very next term, because another election may overtake the request.
 
 var (
 	errNoTransferTarget = fmt.Errorf("%w: no responsive, up-to-date voter to transfer leadership to", ErrNotApplied)
@@ -178,6 +179,15 @@ func (t *catchUpTransport) prepareTimeoutNow(req *raft.TimeoutNowRequest) bool {
 	t.transfer.sentTimeoutNow = true
 	req.Addr = binary.AppendUvarint(nil, t.transfer.term)
 	return true
+}
+
+// termEndedBy returns the term that a TimeoutNow is meant to end. This node's own request names none.
+func (t *inboundTransport) termEndedBy(req *raft.TimeoutNowRequest) uint64 {
+	if string(req.ID) == t.g.cfg.NodeID {
+		return t.g.store.guard.currentTerm()
+	}
+	term, _ := binary.Uvarint(req.Addr)
+	return term
 }
 
 // refuseLateTransfer refuses a request if it is another node's TimeoutNow of an earlier term, and reports whether it did.

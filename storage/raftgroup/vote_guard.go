@@ -18,6 +18,7 @@ type voteGuard struct {
 	promised int64  // no votes before this time
 	storing  bool   // a term or a vote is being stored
 	electing int64  // an election that this node takes part in may succeed until this time
+	givenUp  uint64 // the last term whose leader this node has agreed to replace at once; see succession.go
 }
 
 // promise reports whether a heartbeat of term may be answered. If so, it withholds votes until the given time.
@@ -87,4 +88,18 @@ func (v *voteGuard) extendElection(until int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.electing = until
+}
+
+// giveUp records that this node may vote for a successor of the term's leader at any time.
+func (v *voteGuard) giveUp(term uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.givenUp = max(v.givenUp, term)
+}
+
+// hasGivenUp reports whether this node must no longer renew the lease of the term's leader.
+func (v *voteGuard) hasGivenUp(term uint64) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return term == v.givenUp
 }
