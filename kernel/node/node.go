@@ -125,6 +125,8 @@ type Cluster struct {
 	ReplaceAfter time.Duration
 	// NodeTimeout is how long a process may be silent before it is ended; 0 means 10 s.
 	NodeTimeout time.Duration
+	// NoCrashVerdicts makes this node wait for the leases of a peer even if its process has certainly ended.
+	NoCrashVerdicts bool
 }
 
 // Node holds a process's replicas of the catalog and of some data groups, which share one

@@ -159,6 +159,8 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		OnClock:     c.OnClock,
 		OnRefused:   n.onRejected,
 		Logger:      n.log,
+
+		NoCrashVerdicts: c.NoCrashVerdicts,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
@@ -326,6 +328,19 @@ func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnIn
 // without a cluster; see cluster.Manager.PortClosed.
 func (n *Node) PortClosed(ctx context.Context, raftID string) bool {
 	return n.Cluster != nil && n.Cluster.PortClosed(ctx, raftID)
+}
+
+// Boot returns the random ID by which other nodes know this process, or 0 without a cluster listener.
+func (n *Node) Boot() uint64 {
+	if n.Cluster == nil {
+		return 0
+	}
+	return n.Cluster.Self().Boot
+}
+
+// Crashed reports whether a member's process has certainly ended; see cluster.Manager.Crashed.
+func (n *Node) Crashed(raftID string, boot uint64) bool {
+	return n.Cluster != nil && n.Cluster.Crashed(raftID, boot)
 }
 
 func (n *Node) relayedPeers() int {

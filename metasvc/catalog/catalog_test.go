@@ -167,15 +167,15 @@ func TestEndProcess(t *testing.T) {
 	}
 	outer := binding("outer", "inner", "")
 	outer.ToExchange = true
-	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, own,
+	s := apply(t, &State{}, RegisterProcess{Node: "a"}, RegisterProcess{Node: "b"}, own,
 		queueTopic(2, "durable"), auto("inner"), auto("outer"),
 		PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "own"), Topic: id}}, PutHolder{id, "own", "h"},
 		PutBinding{binding("inner", "own", "")}, PutBinding{outer})
 
-	s, res, err := s.Apply([]Op{RegisterProcess{"a"}})
+	s, res, err := s.Apply([]Op{RegisterProcess{Node: "a"}})
 	want := []Op{
 		DropBinding{binding("inner", "own", "")}, DropBinding{outer}, DropExchange{"/", "outer"}, DropExchange{"/", "inner"},
-		DropHolder{id, "own", "h"}, DropShareGroup{id, "own"}, DropTopic{id}, EndProcess{1}, RegisterProcess{"a"},
+		DropHolder{id, "own", "h"}, DropShareGroup{id, "own"}, DropTopic{id}, EndProcess{1}, RegisterProcess{Node: "a"},
 	}
 
 	if err != nil || res.Process != 3 || !reflect.DeepEqual(res.Changes, want) {
@@ -197,7 +197,7 @@ func TestEndProcess(t *testing.T) {
 }
 
 func TestFencedOrEndedProcessHasLostItsLease(t *testing.T) {
-	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, RegisterProcess{"c"},
+	s := apply(t, &State{}, RegisterProcess{Node: "a"}, RegisterProcess{Node: "b"}, RegisterProcess{Node: "c"},
 		FenceProcess{ID: 1, Fenced: true}, FenceProcess{ID: 2, Fenced: true},
 		FenceProcess{ID: 2}, EndProcess{3}, FenceProcess{ID: 3})
 	for id, want := range map[kernel.ProcessID]bool{1: true, 2: false, 3: true, 4: false} {
@@ -352,11 +352,12 @@ func ops(t *rapid.T) []Op {
 		case 10:
 			return PutValue{n, rapid.SampledFrom([][]byte{nil, {}, {1}}).Draw(t, "value")}
 		case 11:
-			return RegisterProcess{n}
+			return RegisterProcess{Node: n, Boot: 7}
 		case 12:
 			id := kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))
 			return rapid.SampledFrom([]Op{
 				EndProcess{id},
+				EndCrashedProcess{id},
 				FenceProcess{ID: id, Fenced: true},
 				FenceProcess{ID: id, Slow: true},
 				FenceProcess{ID: id},
@@ -484,7 +485,7 @@ func FuzzDecodeCommand(f *testing.F) {
 	seeds := []Op{
 		queueTopic(1, "q"), DropTopic{},
 		PutShareGroup{ShareGroup{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
-		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RegisterProcess{"a"}, PutValue{"k", []byte{1}},
+		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RegisterProcess{Node: "a"}, PutValue{"k", []byte{1}},
 	}
 
 	for i := range seeds {

@@ -94,9 +94,11 @@ func encodeOp(op Op) *pb.Op {
 	case ForgetNodes:
 		m.Op = &pb.Op_ForgetNodes{ForgetNodes: &kernelpb.Empty{}}
 	case RegisterProcess:
-		m.Op = &pb.Op_RegisterProcess{RegisterProcess: []byte(op.Node)}
+		m.Op = &pb.Op_RegisterProcess{RegisterProcess: &pb.Process{Node: []byte(op.Node), Boot: op.Boot}}
 	case FenceProcess:
 		m.Op = &pb.Op_FenceProcess{FenceProcess: &pb.Process{Id: uint32(op.ID), Fenced: op.Fenced, Slow: op.Slow}}
+	case EndCrashedProcess:
+		m.Op = &pb.Op_EndCrashedProcess{EndCrashedProcess: uint32(op.ID)}
 	case EndProcess:
 		m.Op = &pb.Op_EndProcess{EndProcess: uint32(op.ID)}
 	case PutDataGroup:
@@ -122,7 +124,14 @@ func encodeOp(op Op) *pb.Op {
 			RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number},
 		}
 	case Process:
-		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.ID), Node: []byte(op.Node), Fenced: op.Fenced, Slow: op.Slow}}
+		m.Op = &pb.Op_Process{Process: &pb.Process{
+			Id:      uint32(op.ID),
+			Node:    []byte(op.Node),
+			Boot:    op.Boot,
+			Fenced:  op.Fenced,
+			Slow:    op.Slow,
+			Crashed: op.Crashed,
+		}}
 	default:
 		panic("catalog: an op must be passed by value")
 	}
@@ -211,9 +220,11 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_ForgetNodes:
 		return ForgetNodes{}
 	case *pb.Op_RegisterProcess:
-		return RegisterProcess{string(m.RegisterProcess)}
+		return RegisterProcess{Node: string(m.RegisterProcess.Node), Boot: m.RegisterProcess.Boot}
 	case *pb.Op_FenceProcess:
 		return FenceProcess{ID: kernel.ProcessID(m.FenceProcess.Id), Fenced: m.FenceProcess.Fenced, Slow: m.FenceProcess.Slow}
+	case *pb.Op_EndCrashedProcess:
+		return EndCrashedProcess{kernel.ProcessID(m.EndCrashedProcess)}
 	case *pb.Op_EndProcess:
 		return EndProcess{kernel.ProcessID(m.EndProcess)}
 	case *pb.Op_PutDataGroup:
@@ -238,10 +249,12 @@ func decodeOp(m *pb.Op) Op {
 		return putRemoved{RemovedNode{string(m.RemovedNode.Id), string(m.RemovedNode.Raft), m.RemovedNode.Number}}
 	case *pb.Op_Process:
 		return Process{
-			ID:     kernel.ProcessID(m.Process.Id),
-			Node:   string(m.Process.Node),
-			Fenced: m.Process.Fenced,
-			Slow:   m.Process.Slow,
+			ID:      kernel.ProcessID(m.Process.Id),
+			Node:    string(m.Process.Node),
+			Fenced:  m.Process.Fenced,
+			Slow:    m.Process.Slow,
+			Boot:    m.Process.Boot,
+			Crashed: m.Process.Crashed,
 		}
 	}
 	return nil

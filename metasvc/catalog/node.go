@@ -138,7 +138,7 @@ func (op putRemoved) apply(s *State, _ *Result) error {
 }
 
 func (op ForgetNodes) apply(s *State, res *Result) error {
-	s.Processes(func(id kernel.ProcessID, _ string) { s.endProcess(id, res) })
+	s.LeaseHolders(func(p Process) { s.endProcess(p.ID, res) })
 	s.nodes, s.removed = pmap.Map[*Node]{}, pmap.Map[*RemovedNode]{}
 	s.splits = pmap.Map[*Split]{}
 	return res.changed(op)

@@ -51,7 +51,7 @@ func (s *State) Write(w io.Writer) error {
 	// Each object follows those that it refers to.
 	s.Nodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
-	s.processes.Each(func(p Process) { put(p) })
+	s.LeaseHolders(func(p Process) { put(p) })
 	s.dataGroups.Each(func(g *DataGroup) { put(PutDataGroup{*g}) })
 	s.PendingSplits(func(split *Split) { put(pendingSplit{*split}) })
 	s.Tenants(func(t *kernel.Tenant) { putCreated(PutTenant{*t}, s.TenantCreated(t.Name)) })

@@ -100,6 +100,7 @@ type State struct {
 
 	lastProcess kernel.ProcessID
 	processes   pmap.Map[Process]    // running ones, by ID
+	crashed     pmap.Map[Process]    // ended ones whose leases may not have run out, by ID
 	dataGroups  pmap.Map[*DataGroup] // by ID
 	splits      pmap.Map[*Split]     // pending ones, by source
 	partitions  pmap.Map[int]        // by location, kernel.LoadKind

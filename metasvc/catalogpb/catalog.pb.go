@@ -273,6 +273,7 @@ type Op struct {
 	//	*Op_RegisterProcess
 	//	*Op_FenceProcess
 	//	*Op_EndProcess
+	//	*Op_EndCrashedProcess
 	//	*Op_PutDataGroup
 	//	*Op_DropDataGroup
 	//	*Op_PutSettings
@@ -635,7 +636,7 @@ func (x *Op) GetForgetNodes() *kernelpb.Empty {
 	return nil
 }
 
-func (x *Op) GetRegisterProcess() []byte {
+func (x *Op) GetRegisterProcess() *Process {
 	if x != nil {
 		if x, ok := x.Op.(*Op_RegisterProcess); ok {
 			return x.RegisterProcess
@@ -657,6 +658,15 @@ func (x *Op) GetEndProcess() uint32 {
 	if x != nil {
 		if x, ok := x.Op.(*Op_EndProcess); ok {
 			return x.EndProcess
+		}
+	}
+	return 0
+}
+
+func (x *Op) GetEndCrashedProcess() uint32 {
+	if x != nil {
+		if x, ok := x.Op.(*Op_EndCrashedProcess); ok {
+			return x.EndCrashedProcess
 		}
 	}
 	return 0
@@ -918,7 +928,7 @@ type Op_ForgetNodes struct {
 }
 
 type Op_RegisterProcess struct {
-	RegisterProcess []byte `protobuf:"bytes,45,opt,name=register_process,json=registerProcess,proto3,oneof"`
+	RegisterProcess *Process `protobuf:"bytes,45,opt,name=register_process,json=registerProcess,proto3,oneof"` // only the node and the boot ID
 }
 
 type Op_FenceProcess struct {
@@ -927,6 +937,10 @@ type Op_FenceProcess struct {
 
 type Op_EndProcess struct {
 	EndProcess uint32 `protobuf:"varint,46,opt,name=end_process,json=endProcess,proto3,oneof"`
+}
+
+type Op_EndCrashedProcess struct {
+	EndCrashedProcess uint32 `protobuf:"varint,79,opt,name=end_crashed_process,json=endCrashedProcess,proto3,oneof"`
 }
 
 type Op_PutDataGroup struct {
@@ -1051,6 +1065,8 @@ func (*Op_RegisterProcess) isOp_Op() {}
 func (*Op_FenceProcess) isOp_Op() {}
 
 func (*Op_EndProcess) isOp_Op() {}
+
+func (*Op_EndCrashedProcess) isOp_Op() {}
 
 func (*Op_PutDataGroup) isOp_Op() {}
 
@@ -3395,6 +3411,8 @@ type Process struct {
 	Node          []byte                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	Fenced        bool                   `protobuf:"varint,3,opt,name=fenced,proto3" json:"fenced,omitempty"`
 	Slow          bool                   `protobuf:"varint,4,opt,name=slow,proto3" json:"slow,omitempty"`
+	Boot          uint64                 `protobuf:"fixed64,5,opt,name=boot,proto3" json:"boot,omitempty"`
+	Crashed       bool                   `protobuf:"varint,6,opt,name=crashed,proto3" json:"crashed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3453,6 +3471,20 @@ func (x *Process) GetFenced() bool {
 func (x *Process) GetSlow() bool {
 	if x != nil {
 		return x.Slow
+	}
+	return false
+}
+
+func (x *Process) GetBoot() uint64 {
+	if x != nil {
+		return x.Boot
+	}
+	return 0
+}
+
+func (x *Process) GetCrashed() bool {
+	if x != nil {
+		return x.Crashed
 	}
 	return false
 }
@@ -3986,7 +4018,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\v2\x1f.trivium.catalog.ClusterVersionR\aversion\"B\n" +
 	"\x0eClusterVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
-	"\arelease\x18\x02 \x01(\fR\arelease\"\xec\x15\n" +
+	"\arelease\x18\x02 \x01(\fR\arelease\"\xb8\x16\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -4034,11 +4066,12 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\n" +
 	"leave_node\x18* \x01(\v2\x15.trivium.catalog.NodeH\x00R\tleaveNode\x12\x1d\n" +
 	"\tdrop_node\x18+ \x01(\fH\x00R\bdropNode\x12:\n" +
-	"\fforget_nodes\x18, \x01(\v2\x15.trivium.kernel.EmptyH\x00R\vforgetNodes\x12+\n" +
-	"\x10register_process\x18- \x01(\fH\x00R\x0fregisterProcess\x12?\n" +
+	"\fforget_nodes\x18, \x01(\v2\x15.trivium.kernel.EmptyH\x00R\vforgetNodes\x12E\n" +
+	"\x10register_process\x18- \x01(\v2\x18.trivium.catalog.ProcessH\x00R\x0fregisterProcess\x12?\n" +
 	"\rfence_process\x187 \x01(\v2\x18.trivium.catalog.ProcessH\x00R\ffenceProcess\x12!\n" +
 	"\vend_process\x18. \x01(\rH\x00R\n" +
-	"endProcess\x12B\n" +
+	"endProcess\x120\n" +
+	"\x13end_crashed_process\x18O \x01(\rH\x00R\x11endCrashedProcess\x12B\n" +
 	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12(\n" +
 	"\x0fdrop_data_group\x188 \x01(\rH\x00R\rdropDataGroup\x12>\n" +
 	"\fput_settings\x184 \x01(\v2\x19.trivium.catalog.SettingsH\x00R\vputSettings\x12F\n" +
@@ -4268,12 +4301,14 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vRemovedNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"Y\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\x87\x01\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
 	"\x06fenced\x18\x03 \x01(\bR\x06fenced\x12\x12\n" +
-	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xeb\x01\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\x12\x12\n" +
+	"\x04boot\x18\x05 \x01(\x06R\x04boot\x12\x18\n" +
+	"\acrashed\x18\x06 \x01(\bR\acrashed\"\xeb\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +
@@ -4407,46 +4442,47 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	27, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
 	27, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
 	38, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
-	30, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
-	31, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	34, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
-	2,  // 33: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
-	32, // 34: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
-	33, // 35: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
-	29, // 36: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	30, // 37: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	32, // 38: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
-	38, // 39: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
-	5,  // 40: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
-	5,  // 41: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	12, // 42: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	17, // 43: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	13, // 44: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	11, // 45: trivium.catalog.Topic.migration:type_name -> trivium.catalog.TopicMigration
-	10, // 46: trivium.catalog.Topic.collector:type_name -> trivium.catalog.Collector
-	5,  // 47: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	39, // 48: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	40, // 49: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	13, // 50: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	15, // 51: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	5,  // 52: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
-	18, // 53: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	23, // 54: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	18, // 55: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	41, // 56: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
-	42, // 57: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
-	43, // 58: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
-	5,  // 59: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	28, // 60: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	35, // 61: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
-	36, // 62: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
-	32, // 63: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
-	37, // 64: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	30, // 30: trivium.catalog.Op.register_process:type_name -> trivium.catalog.Process
+	30, // 31: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
+	31, // 32: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
+	34, // 33: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
+	2,  // 34: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
+	32, // 35: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
+	33, // 36: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
+	29, // 37: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	30, // 38: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	32, // 39: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
+	38, // 40: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	5,  // 41: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
+	5,  // 42: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
+	12, // 43: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	17, // 44: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	13, // 45: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	11, // 46: trivium.catalog.Topic.migration:type_name -> trivium.catalog.TopicMigration
+	10, // 47: trivium.catalog.Topic.collector:type_name -> trivium.catalog.Collector
+	5,  // 48: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	39, // 49: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	40, // 50: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	13, // 51: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	15, // 52: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	5,  // 53: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
+	18, // 54: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	23, // 55: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	18, // 56: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	41, // 57: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
+	42, // 58: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
+	43, // 59: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
+	5,  // 60: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	28, // 61: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	35, // 62: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
+	36, // 63: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
+	32, // 64: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
+	37, // 65: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
+	66, // [66:66] is the sub-list for method output_type
+	66, // [66:66] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -4492,6 +4528,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_RegisterProcess)(nil),
 		(*Op_FenceProcess)(nil),
 		(*Op_EndProcess)(nil),
+		(*Op_EndCrashedProcess)(nil),
 		(*Op_PutDataGroup)(nil),
 		(*Op_DropDataGroup)(nil),
 		(*Op_PutSettings)(nil),

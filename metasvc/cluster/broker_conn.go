@@ -144,7 +144,7 @@ func (b *brokerConns) serve(mux *transport.Mux) {
 	l := newStreamListener(mux.Listener(transport.KindBroker))
 	b.work.Go(func() { b.accept(l.Listener, l.take) })
 	b.work.Go(func() { b.accept(mux.Listener(transport.KindTunnel), b.node.serveTunnel) })
-	b.work.Go(func() { b.accept(mux.Listener(transport.KindIdle), serveIdle) })
+	b.work.Go(func() { b.accept(mux.Listener(transport.KindIdle), b.node.idle.serve) })
 	b.server = serveGRPC(l, rpc.MaxMessage, &clusterpb.Peer_ServiceDesc, peerService{b.node},
 		grpc.UnknownServiceHandler(b.handle), grpc.MaxConcurrentStreams(maxBrokerStreams),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),

@@ -55,6 +55,8 @@ type Config struct {
 	Defaulted []string
 	// Compared holds other settings that should be equal on all nodes, by name. They are only reported.
 	Compared map[string]string
+	// NoCrashVerdicts makes this node wait for the leases of a peer even if its process has certainly ended.
+	NoCrashVerdicts bool
 	// Leaders receives the leaders that peers report. The caller keeps it informed of the
 	// local replicas.
 	Leaders *Leaders

@@ -182,6 +182,7 @@ func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) er
 		return err
 	}
 
+	mgr.crashes.noteAccepted(c, h.From)
 	mgr.noteForeignHello(h)
 	self := mgr.Self()
 	if err := checkVersions(self, h.From); err != nil && (h.To == "" || h.To == self.Raft) {
@@ -216,6 +217,7 @@ func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, w
 	if err := mgr.checkPeerCert(c, who.Node); err != nil {
 		return err
 	}
+	mgr.crashes.noteAlive(who)
 
 	if refused != nil {
 		// A node whose directory was rolled back to before its first peer cache knows no peers and sends no heartbeats.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -66,9 +67,26 @@ func (c *idleConns) hold(raftID, address string) {
 	defer closeSocket(conn)
 	defer context.AfterFunc(c.node.ctx, func() { closeSocket(conn) })()
 
+	in := bufio.NewReader(io.LimitReader(conn, maxAddress))
+	seenAs, greetingErr := in.ReadString('\n')
 	c.update(raftID, func(s *idleState) { s.closer = 0 })
-	if awaitEnd(conn) {
-		c.update(raftID, func(s *idleState) { s.closer = who.Boot })
+
+	endedInOrder := greetingErr == nil && awaitEnd(conn)
+	if c.node.ctx.Err() != nil {
+		return
+	}
+
+	// A proxy may close this direction last, and the peer's verdict on this node would then follow now.
+	c.node.ignoreEarlierAnswers(raftID)
+	closeSocket(conn)
+	if !endedInOrder {
+		return
+	}
+
+	c.update(raftID, func(s *idleState) { s.closer = who.Boot })
+	isDirect := seenAs == conn.LocalAddr().String()+"\n"
+	if isDirect && !c.node.cfg.NoCrashVerdicts {
+		c.node.crashes.examine(who)
 	}
 }
 
@@ -88,10 +106,18 @@ func (c *idleConns) closedInOrder(raftID string) bool {
 	return closer != 0 && closer == c.node.peers.get(raftID).id.Boot
 }
 
-// serveIdle holds the accepting end of an idle connection.
-func serveIdle(conn *transport.Conn) {
+// maxAddress exceeds the length of any IP address with a port, in bytes.
+const maxAddress = 128
+
+// serve holds the accepting end of an idle connection. It tells the dialer where the connection appears to come from,
+// which shows whether a proxy is between them.
+func (c *idleConns) serve(conn *transport.Conn) {
 	defer closeSocket(conn)
-	awaitEnd(conn)
+
+	if _, err := io.WriteString(conn, conn.RemoteAddr().String()+"\n"); err == nil {
+		awaitEnd(conn)
+	}
+	c.node.ignoreEarlierAnswers(conn.Hello.From.Raft)
 }
 
 // awaitEnd waits until an idle connection ends, and reports whether the other side has closed it in order.

@@ -38,6 +38,7 @@ type Manager struct {
 	links     *links
 	transfers *links // for segments and backups, which would delay the heartbeats on links
 	idle      *idleConns
+	crashes   *crashDetector
 	peers     *peerTable
 	rollback  *rollbackDetector
 	peerCache *peerCache
@@ -91,8 +92,8 @@ func Open(cfg Config) (*Manager, error) {
 
 	n.compareClocks()
 
-	l := cfg.Listener
-	enableUserTimeout(l)
+	enableUserTimeout(cfg.Listener)
+	var l net.Listener = socketListener{cfg.Listener}
 	if n.keys != nil {
 		l = n.keys.listen(l)
 	}
@@ -134,6 +135,7 @@ func newNode(cfg Config) (*Manager, error) {
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
 	n.transfers = newLinks(n.dialRPC, newCaller)
 	n.idle = &idleConns{node: n, peers: map[string]idleState{}}
+	n.crashes = &crashDetector{node: n, accepted: map[process]int{}, verdicts: map[string]verdict{}}
 	n.brokers = newBrokerConns(n)
 	n.balancer.mgr = n
 	n.throttle = rate.NewLimiter(placement.CopyRate, segmentChunk)
@@ -249,7 +251,7 @@ func (mgr *Manager) Detach() {
 }
 
 // Close closes all connections and waits for the Manager's goroutines. Call Detach and close the Raft groups first,
-// because they lose their transports.
+// because they lose their transports, and because the peers take the end of the idle connections for the end of all leases.
 func (mgr *Manager) Close() error {
 	err := ErrClosed
 	mgr.closed.Do(func() {

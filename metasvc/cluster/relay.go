@@ -161,12 +161,3 @@ func (mgr *Manager) serveTunnel(near *transport.Conn) {
 	mgr.brokers.work.Go(func() { forward(near, far) })
 	<-ctx.Done()
 }
-
-// closeSocket closes a connection without the closing alert of TLS, which could block.
-func closeSocket(c net.Conn) {
-	if outer, ok := c.(interface{ NetConn() net.Conn }); ok {
-		closeSocket(outer.NetConn())
-		return
-	}
-	_ = c.Close()
-}

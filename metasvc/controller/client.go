@@ -36,11 +36,15 @@ type Config struct {
 	Catalog *metasvc.Catalog
 	Router  *rpc.Router
 	Node    string // this node's Raft ID
+	Boot    uint64 // see catalog.Process.Boot
 	// Lease is the duration of a lease. Zero selects the default.
 	Lease time.Duration
 	// PortClosed reports whether a majority finds the cluster port of a node closed. It must return
 	// when ctx ends. It may be nil.
 	PortClosed func(ctx context.Context, node string) bool
+	// Crashed reports whether a process has certainly ended. Router.Changed must fire when the result becomes
+	// true. It must not block. It may be nil.
+	Crashed func(node string, boot uint64) bool
 	// Slow reports whether this node's disk is slow. It must not block. It may be nil.
 	Slow func() bool
 	// AnySlow reports whether the disk of any node is slow. It must not block. It may be nil.

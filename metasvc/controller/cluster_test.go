@@ -47,16 +47,17 @@ type linkFault struct {
 
 type testNode struct {
 	*Client
-	cluster    *testCluster
-	id         string
-	catalog    *metasvc.Catalog
-	router     *rpc.Router
-	transport  *raft.InmemTransport
-	noCalls    atomic.Bool   // calls from and to the node fail
-	portClosed atomic.Bool   // the answer of Config.PortClosed
-	slow       atomic.Bool   // the answer of Config.Slow
-	endedAs    atomic.Uint32 // last argument of OnEnded
-	ownLease   time.Duration // Config.Lease of the next start
+	cluster     *testCluster
+	id          string
+	catalog     *metasvc.Catalog
+	router      *rpc.Router
+	transport   *raft.InmemTransport
+	noCalls     atomic.Bool   // calls from and to the node fail
+	portClosed  atomic.Bool   // the answer of Config.PortClosed
+	crashedBoot atomic.Uint64 // the process for which Config.Crashed is true
+	slow        atomic.Bool   // the answer of Config.Slow
+	endedAs     atomic.Uint32 // last argument of OnEnded
+	ownLease    time.Duration // Config.Lease of the next start
 
 	onNextApply atomic.Pointer[func(*catalog.State)]
 }
@@ -127,6 +128,12 @@ func (n *testNode) start() {
 		PortClosed: func(_ context.Context, id string) bool {
 			return slices.ContainsFunc(n.cluster.nodes, func(peer *testNode) bool {
 				return peer.id == id && peer.portClosed.Load()
+			})
+		},
+		Boot: 1,
+		Crashed: func(id string, boot uint64) bool {
+			return slices.ContainsFunc(n.cluster.nodes, func(peer *testNode) bool {
+				return peer.id == id && peer.crashedBoot.Load() == boot
 			})
 		},
 		Slow:    n.slow.Load,

@@ -10,7 +10,8 @@ import (
 )
 
 // detectCrashes probes the ports of the processes that have stopped renewing, until ctx ends. A
-// process whose port is closed is fenced at once, and ended one lease later.
+// process whose port is closed is fenced at once, and ended one lease later. A process that has certainly
+// crashed is ended at once.
 func (g *grants) detectCrashes(ctx context.Context) {
 	if g.cfg.PortClosed == nil {
 		return
@@ -38,8 +39,10 @@ func (g *grants) probeWhileRemote(ctx context.Context) {
 	tick := beat.NewTicker(g.cfg.Lease / probesPerLease)
 	defer tick.Stop()
 	for g.hasRemote() {
+		changed := g.cfg.Router.Changed()
 		g.probeSilent(ctx)
 		select {
+		case <-changed:
 		case <-tick.C:
 		case <-ctx.Done():
 			return
@@ -50,8 +53,8 @@ func (g *grants) probeWhileRemote(ctx context.Context) {
 // probesPerLease gives a multiple of the period of Raft's heartbeats, so both share a wakeup.
 const probesPerLease = 5
 
-// probeSilent probes each process that has not been heard for half a lease. It probes at once those that
-// have not reported to this controller, because the crash of one of them may have caused its election.
+// probeSilent probes each process that has crashed or has not been heard for half a lease. It probes at once those
+// that have not reported to this controller, because the crash of one of them may have caused its election.
 func (g *grants) probeSilent(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Lease)
 	defer cancel()
@@ -64,7 +67,8 @@ func (g *grants) probeSilent(ctx context.Context) {
 	for _, p := range g.all {
 		heard := p.heard
 		silent := !p.reported || now.Sub(heard) >= g.cfg.Lease/2
-		if silent && !p.local && !p.closed {
+		suspected := (silent && !p.closed) || g.hasCrashed(p)
+		if suspected && !p.local && !p.ended {
 			probes.Go(func() { g.probe(ctx, p, heard) })
 		}
 	}
@@ -72,11 +76,19 @@ func (g *grants) probeSilent(ctx context.Context) {
 
 // probe notes a closed port, unless the process has been heard again meanwhile.
 func (g *grants) probe(ctx context.Context, p *grant, heard time.Time) {
-	if !g.cfg.PortClosed(ctx, p.node) {
-		return
+	for pause := time.Millisecond; !g.cfg.PortClosed(ctx, p.node); pause *= 2 {
+		if !g.hasCrashed(p) || pause > g.cfg.Lease/retriesPerLease {
+			return
+		}
+		kernel.Sleep(ctx, pause) // the other nodes are about to notice the crash
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	p.closed = p.heard.Equal(heard)
 	kernel.Signal(g.wake)
+}
+
+func (g *grants) hasCrashed(p *grant) bool {
+	return g.cfg.Crashed != nil && g.cfg.Crashed(p.node, p.boot)
 }

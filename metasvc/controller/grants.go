@@ -37,6 +37,8 @@ type commit struct {
 // grant is the controller's record of a process.
 type grant struct {
 	node      string
+	boot      uint64
+	ended     bool      // it was ended as crashed, and only its lease is still awaited
 	local     bool      // the controller's own process, which is always up to date
 	renewed   time.Time // the last renewal, or when this controller first saw the process
 	heard     time.Time // like renewed, but also for a renewal that does not count
@@ -74,19 +76,21 @@ func (g *grants) track() (revision uint64, now time.Time) {
 	g.commits = append(g.commits, commit{revision, now})
 
 	for id := range g.all {
-		if state.ProcessEnded(id) {
+		if state.ProcessEnded(id) && !state.ProcessCrashed(id) {
 			delete(g.all, id)
 		}
 	}
 
-	state.Processes(func(id kernel.ProcessID, node string) {
+	state.LeaseHolders(func(process catalog.Process) {
+		id := process.ID
 		p := g.all[id]
 		// An earlier controller may just have renewed the lease of a process that is new to this controller,
 		// so that lease counts as beginning now.
 		if p == nil {
-			p = &grant{node: node, local: node == g.cfg.Node, renewed: now, heard: now}
+			p = &grant{node: process.Node, boot: process.Boot, local: process.Node == g.cfg.Node, renewed: now, heard: now}
 			g.all[id] = p
 		}
+		p.ended = process.Crashed
 
 		switch {
 		case !state.LeaseLost(id):
@@ -267,6 +271,12 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 		}
 
 		switch fenced := !p.fenced.IsZero(); {
+		case p.ended:
+			if !pending(p.leaseless, g.cfg.longestLease()) {
+				ops = append(ops, catalog.EndProcess{ID: id})
+			}
+		case p.closed && g.hasCrashed(p):
+			ops = append(ops, catalog.EndCrashedProcess{ID: id})
 		case fenced && p.returned:
 			ops = append(ops, catalog.FenceProcess{ID: id, Slow: slow})
 		case !fenced && !p.local && (p.closed || silent()):

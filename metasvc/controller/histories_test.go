@@ -94,15 +94,19 @@ func (h *leaseHistory) round() {
 		}
 	}
 
-	switch h.rand.IntN(4) {
+	switch h.rand.IntN(5) {
 	case 0:
 		victim.isolate()
 	case 1, 2:
 		victim.stopReplication()
+	case 3:
+		victim.seemCrashed()
 	}
 
 	h.run(h.upTo(DefaultLease), quiet, bystander)
 	h.run(h.upTo(4*DefaultLease), 200*time.Millisecond, bystander)
+	victim.portClosed.Store(false)
+	victim.crashedBoot.Store(0)
 	for _, n := range h.nodes {
 		n.rejoin()
 		h.setLink(victim, n, linkFault{})
@@ -152,5 +156,6 @@ func TestLeaseHistoriesCatchMutants(t *testing.T) {
 	mutants.Check(t, mutants.Run{Test: "TestLeaseHistories", Env: []string{"TEST_HISTORIES=200"}, Finding: `stale lease: .*`},
 		"controller-no-lease-check", "controller-no-sync", "controller-short-wait",
 		"controller-stale-grant", "controller-lease-from-response",
-		"controller-minority-lease", "controller-unapplied-entry", "controller-early-fence", "controller-fenced-lease")
+		"controller-minority-lease", "controller-unapplied-entry", "controller-early-fence", "controller-fenced-lease",
+		"controller-forgets-crashed")
 }

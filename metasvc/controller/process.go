@@ -76,7 +76,7 @@ func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 			continue
 		}
 
-		res, err := c.do(ctx, false, catalog.RegisterProcess{Node: c.cfg.Node})
+		res, err := c.do(ctx, false, catalog.RegisterProcess{Node: c.cfg.Node, Boot: c.cfg.Boot})
 		if err == nil {
 			c.registered.Store(res.Revision)
 			return res.Process, true

@@ -55,10 +55,13 @@ func (s *service) changeProcess(op catalog.Op) {
 	}
 
 	log := func(e *zerolog.Event, id kernel.ProcessID, message string) {
-		node, _ := before.Process(id)
-		e.Str("raft_id", node).Uint32("process", uint32(id)).Msg(message)
+		if node, wasRunning := before.Process(id); wasRunning {
+			e.Str("raft_id", node).Uint32("process", uint32(id)).Msg(message)
+		}
 	}
 	switch op := op.(type) {
+	case catalog.EndCrashedProcess:
+		log(s.cfg.Logger.Warn(), op.ID, "node has crashed; its exclusive queues are deleted and its sessions are disconnected")
 	case catalog.EndProcess:
 		log(s.cfg.Logger.Warn(), op.ID,
 			"node did not renew its lease; its exclusive queues are deleted and its sessions are disconnected")

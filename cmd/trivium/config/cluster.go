@@ -28,6 +28,7 @@ type Cluster struct {
 	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group; cluster-wide"`
 	ReplaceAfter      time.Duration `key:"replace_after" default:"5m" min:"1s" about:"time after which the replicas of an unreachable node are moved to other nodes, if there are any; cluster-wide"`
 	NodeTimeout       time.Duration `key:"node_timeout" default:"10s" min:"5s" max:"20s" about:"time after which a silent node loses its exclusive queues, unacknowledged deliveries and connections; cluster-wide"`
+	FastFailover      bool          `key:"fast_failover" advanced:"true" default:"true" about:"fail over at once when another node's process has crashed; turn it off on all nodes if a proxy between them preserves both source address and source port"`
 }
 
 // joinListen is the default of cluster.listen when cluster.join is set.
@@ -150,7 +151,7 @@ func (l *Loaded) Defaulted() (names []string) {
 // comparedPrefixes select the settings that each node applies to shared data. If nodes disagree on these settings, then
 // which data is kept or created depends on the node that happens to lead or to receive a request.
 var comparedPrefixes = []string{"backlog.", "retained.", "topics.", "queues.", "mqtt.max_sessions", "mqtt.max_session_expiry",
-	"mqtt.max_user_sessions", "mqtt.max_user_subscriptions", "mqtt.max_tenant_subscriptions", "mqtt.queue_qos0"}
+	"mqtt.max_user_sessions", "mqtt.max_user_subscriptions", "mqtt.max_tenant_subscriptions", "mqtt.queue_qos0", "cluster.fast_failover"}
 
 // Compared returns the settings that should be equal on all nodes, by name.
 func (l *Loaded) Compared() map[string]string {

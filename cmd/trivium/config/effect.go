@@ -93,7 +93,7 @@ func (c *Config) listenerConditions() []condition {
 		{"memory", "http", c.serves("http"), "without an HTTP listener"},
 		{"proxy", "header", len(c.Proxy.Trusted) > 0, "without proxy.trusted"},
 		{"proxy", "header", c.serves("http") || hasWebSocket, "without an HTTP or WebSocket listener"},
-		{"cluster", "advertise ca cert key rejoin instance replace_after replication_factor", c.serves("cluster"),
+		{"cluster", "advertise ca cert key rejoin instance replace_after replication_factor fast_failover", c.serves("cluster"),
 			"without cluster.listen or cluster.join"},
 	}
 }

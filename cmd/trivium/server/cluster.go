@@ -32,6 +32,7 @@ func (p *process) cluster(loaded *config.Loaded) node.Cluster {
 		ReplicationFactor: c.ReplicationFactor,
 		ReplaceAfter:      c.ReplaceAfter,
 		NodeTimeout:       c.NodeTimeout,
+		NoCrashVerdicts:   !c.FastFailover,
 	}
 }
 

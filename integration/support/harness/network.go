@@ -13,6 +13,7 @@ import (
 type Link struct {
 	Cut    bool          // drop all packets
 	Reject bool          // drop all packets, and answer those of TCP with a reset
+	Refuse bool          // answer only attempts to connect with a reset
 	Loss   float64       // share of packets lost, 0 to 1
 	Delay  time.Duration // added latency; order is preserved
 	Rate   int           // bytes per second, or 0 for no limit; see maxQueueing
@@ -120,7 +121,7 @@ func (n *Network) forward(from int, b []byte) {
 	switch {
 	case l.Cut, l.Loss > 0 && rand.Float64() < l.Loss:
 		n.lost.Add(1)
-	case l.Reject:
+	case l.Reject, l.Refuse && opensConnection(b):
 		n.lost.Add(1)
 		if reset := resetFor(b); reset != nil {
 			_, _ = n.ports[from].dev.Write(reset)

@@ -6,6 +6,7 @@ const (
 	protocolTCP = 6
 	headerBytes = 20 // of IPv4 and of TCP, without options
 
+	flagSYN = 0x02
 	flagRST = 0x04
 	flagACK = 0x10
 )
@@ -42,6 +43,12 @@ func resetFor(ip []byte) []byte {
 	// The sum covers the protocol, the length and the addresses, which directly precede the segment.
 	encoding.BigEndian.PutUint16(reset[16:], checksum(protocolTCP+headerBytes, reply[12:]))
 	return reply
+}
+
+// opensConnection reports whether an IPv4 packet is part of a TCP handshake.
+func opensConnection(ip []byte) bool {
+	tcp := ip[int(ip[0]&0x0f)*4:]
+	return ip[9] == protocolTCP && len(tcp) >= headerBytes && tcp[13]&flagSYN != 0
 }
 
 // checksum returns the Internet checksum (RFC 1071) of sum and of an even number of bytes.

@@ -67,7 +67,7 @@ func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, re
 func (l *Leader) lookUpGroup(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (*shareGroup, error) {
 	info, err := l.find(ctx, topic, name, revision)
 	if err == nil {
-		err = l.awaitLease(ctx)
+		err = l.AwaitLease(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -86,9 +86,10 @@ const leasePoll = 5 * time.Millisecond
 // HasLease reports whether the term continues and no other node can have been elected.
 func (l *Leader) HasLease() bool { return l.host.hasLease(l.store) && l.ctx.Err() == nil }
 
-// awaitLease waits until this node is certainly the only leader. A leader that was replaced without noticing, for
-// example during a slow fsync, would otherwise admit a second exclusive consumer.
-func (l *Leader) awaitLease(ctx context.Context) error {
+// AwaitLease waits until this node is certainly the only leader. A leader that was replaced without noticing, for
+// example during a slow fsync, would otherwise admit a second exclusive consumer. A healthy leader lacks its lease
+// for a moment after its connections were reset. The error is rpc.ErrNotLeader, once ctx or the term has ended.
+func (l *Leader) AwaitLease(ctx context.Context) error {
 	for !l.HasLease() {
 		select {
 		case <-time.After(leasePoll):

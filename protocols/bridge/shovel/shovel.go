@@ -136,7 +136,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 	if err := t.s.cfg.Publish.AwaitLease(ctx); err != nil {
 		return err
 	}
-	if !t.leader.HasLease() {
+	if t.leader.AwaitLease(ctx) != nil {
 		return errNotLeader
 	}
 	if !t.s.isCurrent(t.spec) { // it must not declare the queues that are being deleted

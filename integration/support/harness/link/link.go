@@ -1,4 +1,4 @@
-// Package link provides a TCP proxy between a shovel and another broker, on which a test causes faults.
+// Package link provides a TCP proxy between two brokers or nodes, on which a test causes faults.
 package link
 
 import (
@@ -9,12 +9,15 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/ports"
 )
 
 // A Link forwards the connections to its address. It is safe for concurrent use.
 type Link struct {
 	Address string       // host:port
 	Rate    atomic.Int64 // bytes a second in each direction of a connection; 0 is no limit
+
+	listener net.Listener // only the test's goroutine uses it
 
 	mu      sync.Mutex
 	server  string
@@ -32,22 +35,34 @@ type pair struct {
 
 // Start returns a link that ends with the test. It leads nowhere until ForwardTo is called.
 func Start(t *testing.T) *Link {
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	address, err := ports.Reserve()
 	harness.Must(t, err)
-	l := &Link{Address: listener.Addr().String(), passes: make(chan struct{})}
+	l := &Link{Address: address, passes: make(chan struct{})}
 	close(l.passes)
-	t.Cleanup(func() {
-		_ = listener.Close()
-		l.Cut(false)
-		l.Repair()
-	})
+
+	l.Restart(t)
+	t.Cleanup(l.Kill)
+	return l
+}
+
+// Kill closes the link's port and its connections, as the end of a proxy's process does.
+func (l *Link) Kill() {
+	_ = l.listener.Close()
+	l.Cut(false)
+	l.Repair()
+}
+
+// Restart opens the link's port after Kill.
+func (l *Link) Restart(t *testing.T) {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", l.Address)
+	harness.Must(t, err)
+	l.listener = listener
 
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
 			go l.serve(client.(*net.TCPConn))
 		}
 	}()
-	return l
 }
 
 // ForwardTo sets the address to which new connections go.

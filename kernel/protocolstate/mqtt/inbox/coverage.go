@@ -102,7 +102,7 @@ func (c *coverage) change(ctx context.Context, next func(current []string) []str
 		if old, ok := c.inboxes.topicOf(c.tenant); ok {
 			current = old.Filters
 		}
-		leads := func() bool { return l.Context().Err() == nil && l.Store().HasLease() }
+		leads := func() bool { return l.AwaitLease(ctx) == nil }
 		topic, revision, err = c.inboxes.service.cfg.Topology.SetInboxFilters(ctx, c.tenant, l.Location().Group,
 			next(current), leads)
 	}

@@ -315,8 +315,9 @@ func (r *record) acquire(subs []*sessionpb.Subscription) []error {
 
 // release undoes acquire. subs may contain nil.
 func (r *record) release(subs []*sessionpb.Subscription) error {
+	leads := func() bool { return r.m.leader.AwaitLease(r.m.ctx) == nil }
 	for groups := range slices.Chunk(r.shareGroups(subs), roundWidth) {
-		if err := r.m.cfg.Topology.Unsubscribe(r.m.ctx, r.clientID, groups, r.m.leader.HasLease); err != nil {
+		if err := r.m.cfg.Topology.Unsubscribe(r.m.ctx, r.clientID, groups, leads); err != nil {
 			return err
 		}
 	}
