@@ -127,6 +127,28 @@ func TestMissingLog(t *testing.T) {
 	must(t, openTest(t, disk, Options{MustExist: true}).Close())
 }
 
+func TestShrinkRemovesTheFilesThatAnIdleGroupKeeps(t *testing.T) {
+	w := openTest(t, vfstest.NewMem(), Options{FileSize: 16 << 10, TailCacheBytes: 1})
+	defer w.Close()
+	idle, busy := w.Group(1), w.Group(2)
+	must(t, idle.StoreLogs(entries(1, 1, 50)))
+	var last uint64
+	for w.Stats().Files < pinnedFiles-1 {
+		last++
+		must(t, busy.StoreLogs(entries(last, last, 500)))
+	}
+	must(t, busy.DeleteRange(1, last-1))
+
+	must(t, busy.Shrink())
+
+	if got := w.Stats().Files; got != 1 {
+		t.Errorf("files: got %d, want 1", got)
+	}
+	if data, err := idle.Data(1); err != nil || !bytes.Equal(data, entries(1, 1, 50)[0].Data) {
+		t.Errorf("the entry of the idle group differs from the one written; error: %v", err)
+	}
+}
+
 // A few entries of an idle group do not prevent the deletion of old files.
 func TestIdleGroup(t *testing.T) {
 	disk := vfstest.NewMem()

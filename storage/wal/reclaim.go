@@ -22,7 +22,19 @@ const (
 
 // reclaim removes the oldest files that no group needs. If an idle group has entries in an old file, reclaim copies
 // those entries to the end of the log, so that they do not retain all later files.
-func (w *WAL) reclaim() error {
+func (w *WAL) reclaim() error { return w.reclaimFrom(pinnedFiles) }
+
+// Shrink removes old files that the log usually keeps to save copying, for a disk that is short of space. It does nothing
+// while CheckSpace fails, because the copies would use the rest of the last file.
+func (g *Group) Shrink() error {
+	if g.CheckSpace() == nil {
+		return g.w.reclaimFrom(1)
+	}
+	return nil
+}
+
+// reclaimFrom implements reclaim, with files in place of pinnedFiles.
+func (w *WAL) reclaimFrom(files int) error {
 	if !w.reclaiming.TryLock() {
 		return nil // another goroutine is reclaiming
 	}
@@ -37,7 +49,7 @@ func (w *WAL) reclaim() error {
 
 		oldest := w.files[0]
 		n := len(w.files)
-		wasteful := w.wasteful()
+		wasteful := w.wasteful(files)
 		w.mu.Unlock()
 
 		if oldest.live.Load() == 0 {
@@ -46,7 +58,7 @@ func (w *WAL) reclaim() error {
 			}
 			continue
 		}
-		if n < pinnedFiles || (oldest.liveBytes.Load() > w.opts.FileSize/copyFraction && !wasteful) {
+		if n < files || (oldest.liveBytes.Load() > w.opts.FileSize/copyFraction && !wasteful) {
 			return nil
 		}
 		if err := w.copyForward(oldest); err != nil {
@@ -63,15 +75,15 @@ func (w *WAL) reclaim() error {
 }
 
 // wasteful reports whether the full files hold more dead bytes than live bytes, and the dead bytes would fill more than
-// pinnedFiles files. Copying then costs less than it frees, even if the oldest file is mostly live. The caller holds
+// so many files. Copying then costs less than it frees, even if the oldest file is mostly live. The caller holds
 // mu.
-func (w *WAL) wasteful() bool {
+func (w *WAL) wasteful(files int) bool {
 	var live, dead int64
 	for _, f := range w.files[:len(w.files)-1] {
 		bytes := f.liveBytes.Load()
 		live, dead = live+bytes, dead+f.limit-bytes
 	}
-	return dead > max(live, pinnedFiles*w.opts.FileSize)
+	return dead > max(live, int64(files)*w.opts.FileSize)
 }
 
 // removeOldest deletes the first file. Each removal is durable before the next starts,
