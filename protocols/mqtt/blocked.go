@@ -28,6 +28,9 @@ import (
 //   - Once the buffer is full, pings cannot be seen. The reader sends PINGRESP unasked, and only a failed write reveals
 //     a dead client.
 //
+// The buffer of a bridge grows within the blockedBudget, because its acknowledgements follow all the publishes that it
+// has in flight.
+//
 // The wait ends with the alarm or with the connection. In the second case the publish is not answered, and no later
 // publish of the connection is stored, so the client can repeat them in order.
 
@@ -39,6 +42,8 @@ const (
 	blockedPingInterval = 2500 * time.Millisecond
 	// blockedShare is the most that a tenant may hold of a blockedBudget, as a multiple of what is free.
 	blockedShare = 4
+	// maxBridgePackets is how many packets of a bridge may wait in its buffer, which is searched after each read.
+	maxBridgePackets = 8192
 )
 
 var (
@@ -66,11 +71,14 @@ func (b *blockedBudget) add(tenant string, n int) {
 }
 
 // reserve takes n bytes for a tenant, and reports whether it could.
-func (b *blockedBudget) reserve(tenant string, n int) bool {
+func (b *blockedBudget) reserve(tenant string, n int) bool { return b.reserveLeaving(tenant, n, 0) }
+
+// reserveLeaving is like reserve, but fails unless spare bytes stay free.
+func (b *blockedBudget) reserveLeaving(tenant string, n, spare int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if n > b.free || b.held[tenant] > blockedShare*(b.free-n) {
+	if n+spare > b.free || b.held[tenant] > blockedShare*(b.free-n) {
 		return false
 	}
 	b.add(tenant, n)
@@ -157,7 +165,9 @@ func (c *conn) block() error {
 		return nil
 	}
 
-	if err := c.readWhileBlocked(ctx); err != nil {
+	buffer := bridgeBuffer{conn: c}
+	defer buffer.release()
+	if err := c.readWhileBlocked(ctx, &buffer); err != nil {
 		return err
 	}
 
@@ -172,7 +182,7 @@ func (c *conn) block() error {
 }
 
 // readWhileBlocked reads and handles packets until ctx ends or no more can be read.
-func (c *conn) readWhileBlocked(ctx context.Context) error {
+func (c *conn) readWhileBlocked(ctx context.Context, buffer *bridgeBuffer) error {
 	for {
 		if err := c.handleBehindBlocked(); err != nil {
 			c.reader.Pull(func(byte, []byte) bool { return true }) // nothing counts after a DISCONNECT or a protocol error
@@ -184,7 +194,7 @@ func (c *conn) readWhileBlocked(ctx context.Context) error {
 			return err
 		}
 		// ctx is checked after the deadline is set; see checkOpen.
-		if ctx.Err() != nil || c.reader.Buffered() >= maxReadAhead {
+		if ctx.Err() != nil || !c.mayReadAhead() {
 			return nil
 		}
 
@@ -193,7 +203,9 @@ func (c *conn) readWhileBlocked(ctx context.Context) error {
 		switch {
 		case err == nil:
 		case errors.Is(err, wire.ErrBufferFull):
-			return nil
+			if !c.isBridge() || !buffer.grow() {
+				return nil
+			}
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return err
 		case ctx.Err() == nil && listener.Received(c.net) == received: // a part of a TLS record counts as input
@@ -201,6 +213,42 @@ func (c *conn) readWhileBlocked(ctx context.Context) error {
 		}
 	}
 }
+
+// mayReadAhead reports whether more packets may wait behind the blocked publish.
+func (c *conn) mayReadAhead() bool {
+	if !c.isBridge() {
+		return c.reader.Buffered() < maxReadAhead
+	}
+
+	packets := 0
+	c.reader.Pull(func(byte, []byte) bool {
+		packets++
+		return false
+	})
+	return packets < maxBridgePackets
+}
+
+// bridgeBuffer accounts for the growth of a bridge's read buffer while one publish is blocked.
+type bridgeBuffer struct {
+	conn     *conn
+	reserved int // bytes
+}
+
+// grow doubles the buffer, and reports whether it could. It leaves half of the budget to other connections, which would
+// be closed without it.
+func (b *bridgeBuffer) grow() bool {
+	c := b.conn
+	size := c.reader.Size()
+	if !c.server.blocked.reserveLeaving(c.identity.Tenant, size, c.server.limits.BlockedTotal/2) {
+		return false
+	}
+
+	b.reserved += size
+	c.reader.Extend(2 * size)
+	return true
+}
+
+func (b *bridgeBuffer) release() { b.conn.server.blocked.release(b.conn.identity.Tenant, b.reserved) }
 
 // handleBehindBlocked handles the buffered packets that need not wait for the blocked publish.
 func (c *conn) handleBehindBlocked() error {
@@ -253,11 +301,14 @@ func (c *conn) takeAck(first byte, body []byte) (taken bool) {
 	return taken
 }
 
-// acksBridged reports whether an acknowledgement is that of a bridge for a message of its session. A bridge is known by
-// a subscription with No Local: it sets that option in MQTT 5 (3.8.3.1), and gets it with try_private in MQTT 3.
+// isBridge reports whether the client has a subscription with No Local. A bridge sets that option in MQTT 5 (3.8.3.1),
+// and gets it with try_private in MQTT 3.
+func (c *conn) isBridge() bool { return c.noLocals > 0 }
+
+// acksBridged reports whether an acknowledgement is that of a bridge for a message of its session.
 func (c *conn) acksBridged(packetType byte, body []byte) bool {
 	id, _, err := wire.ParseAck(packetType, c.version, body)
-	if err != nil || c.noLocals == 0 {
+	if err != nil || !c.isBridge() {
 		return false
 	}
 

@@ -178,7 +178,12 @@ func (r *Reader) Fill() (int, error) {
 	if err := r.prepareBuffer(); err != nil {
 		return 0, err
 	}
-	n, err := r.src.Read(r.buf[r.w:])
+
+	end := len(r.buf)
+	if r.Oversized() && r.need > r.Buffered() { // stop after this packet, so that the next Fill frees the buffer
+		end = min(end, r.r+r.need)
+	}
+	n, err := r.src.Read(r.buf[r.w:end])
 	r.w += n
 	if n > 0 {
 		return n, nil
@@ -189,8 +194,12 @@ func (r *Reader) Fill() (int, error) {
 	return 0, err
 }
 
-// Oversized reports whether the buffer is sized for one packet. The next Fill after that packet has been
-// taken frees it.
+// Extend enlarges the buffer to size bytes, for packets that cannot be taken yet. It does not ask Memory, so the caller
+// must account for the bytes. It invalidates the slices returned by Take.
+func (r *Reader) Extend(size int) { r.resize(size) }
+
+// Oversized reports whether the buffer is sized for one packet, or was extended. The next Fill after its packets have
+// been taken frees it.
 func (r *Reader) Oversized() bool { return len(r.buf) > r.usual }
 
 // Release discards the buffer and returns its memory. It invalidates the slices returned by Take. The
