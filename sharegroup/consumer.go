@@ -60,6 +60,7 @@ type consumer struct {
 	room      room
 
 	wasActive bool
+	demoted   bool   // see Demote
 	joined    uint64 // position in join order
 
 	// prev and next link the consumer into the round-robin ring of its priority. They are nil outside a ring.
@@ -123,6 +124,10 @@ func (g *Group) Grant(id ConsumerID, n int) error {
 	}
 	c.credit = max(0, c.credit+n)
 	c.refill.awaited = false
+	if c.demoted && n > 0 && g.Held(id) == 0 {
+		c.demoted = false
+		g.elect()
+	}
 	g.updateRing(c)
 	return nil
 }

@@ -95,3 +95,35 @@ func TestOverdueConsumers(t *testing.T) {
 	wantOverdue(101, byPolicy)
 	wantOverdue(111, byPolicy, own)
 }
+
+func TestOnlyRecordsBeyondTheTimeoutAreOverdue(t *testing.T) {
+	g, w := newGroup(t, Policy{ConsumerTimeout: 100}, 1)
+	id := join(t, g, Options{}, 9)
+	wantPump(t, g, 99, false, "0 ")
+	g.Overdue(1)
+	w.Extend(2)
+	wantPump(t, g, 99, false, "1 ")
+
+	g.Overdue(101)
+	var got []int64
+	for _, offset := range g.OverdueRecords(id, 101) {
+		got = append(got, offset)
+	}
+
+	if !slices.Equal(got, []int64{0}) {
+		t.Errorf("overdue offsets: got %v, want [0]", got)
+	}
+}
+
+func TestDemotedConsumerPreemptsNobodyUntilItGetsCredit(t *testing.T) {
+	g, _ := newGroup(t, Policy{SingleActive: true, Preempt: true}, 0)
+	high := join(t, g, Options{Priority: 1}, 0)
+	low := join(t, g, Options{}, 9)
+
+	g.Demote(high)
+	join(t, g, Options{}, 9)
+	wantActive(t, g, low)
+
+	_ = g.Grant(high, 1)
+	wantActive(t, g, high)
+}

@@ -1,6 +1,7 @@
 package sharegroup
 
 import (
+	"iter"
 	"math"
 	"slices"
 	"sort"
@@ -43,8 +44,7 @@ func (g *Group) Overdue(now int64) (overdue []ConsumerID) {
 			if timeout == 0 || h.held == 0 {
 				continue
 			}
-			oldest := f.oldestAcquisition(h)
-			i := sort.Search(len(f.samples), func(i int) bool { return f.samples[i].acquisition >= oldest })
+			i := f.sampleOf(f.oldestAcquisition(h))
 			needed = min(needed, i)
 			if now-f.samples[i].at >= timeout {
 				overdue = append(overdue, id)
@@ -54,6 +54,29 @@ func (g *Group) Overdue(now int64) (overdue []ConsumerID) {
 	}
 	slices.Sort(overdue)
 	return slices.Compact(overdue)
+}
+
+// OverdueRecords yields the partitions and offsets of the records that a consumer must give up. Overdue must just have
+// returned that consumer. Under Policy.SingleActive these are all its records, so that its successor gets them in order.
+func (g *Group) OverdueRecords(id ConsumerID, now int64) iter.Seq2[int32, int64] {
+	return func(yield func(int32, int64) bool) {
+		deadline := now - g.Timeout(id)
+		for _, w := range g.windows {
+			f := w.inFlight
+			for _, offset := range w.HeldBy(nil, id) {
+				p, i, _ := f.heldBy(f.lookup(id), offset)
+				isOverdue := f.samples[f.sampleOf(p.slots[i].acquisition)].at <= deadline
+				if (isOverdue || g.policy.SingleActive) && !yield(w.Partition(), offset) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// sampleOf returns the index of the first sample that was taken after an acquisition.
+func (f *inFlight) sampleOf(acquisition uint64) int {
+	return sort.Search(len(f.samples), func(i int) bool { return f.samples[i].acquisition >= acquisition })
 }
 
 // oldestAcquisition returns the lowest acquisition number among a consumer's records.

@@ -34,7 +34,8 @@ func (g *Group) elect() {
 	}
 
 	old := g.active
-	preempted := old != nil && g.policy.Preempt && best.priority > old.priority
+	isOutranked := old != nil && g.policy.Preempt && best.priority > old.priority
+	preempted := isOutranked || (old != nil && old.demoted && !best.demoted)
 	g.draining = preempted && g.Held(old.Consumer) > 0
 	if old == nil || (preempted && !g.draining) {
 		g.active = best
@@ -47,6 +48,15 @@ func (g *Group) elect() {
 	}
 }
 
+// Demote makes a consumer that has timed out the last candidate for the single active consumer. If it is the active one,
+// a standby replaces it as soon as it holds no records. The demotion ends when it holds none and gets credit again.
+func (g *Group) Demote(id ConsumerID) {
+	if c := g.byID[id]; c != nil && g.policy.SingleActive {
+		c.demoted = true
+		g.elect()
+	}
+}
+
 // finishDraining replaces a preempted consumer once it has settled its records.
 func (g *Group) finishDraining() {
 	if g.draining && g.Held(g.active.Consumer) == 0 {
@@ -56,8 +66,15 @@ func (g *Group) finishDraining() {
 
 // compareCandidates returns a negative number if a should become the active consumer rather than b. The consumer that
 // was active at the previous leader wins, unless Policy.Preempt is set and the priorities differ. Next the higher
-// priority wins, and then the earlier join.
+// priority wins, and then the earlier join. A demoted consumer loses against all others.
 func (g *Group) compareCandidates(a, b *consumer) int {
+	if a.demoted != b.demoted {
+		if a.demoted {
+			return 1
+		}
+		return -1
+	}
+
 	priority := cmp.Compare(b.priority, a.priority)
 	if a.wasActive != b.wasActive && (priority == 0 || !g.policy.Preempt) {
 		if a.wasActive {
