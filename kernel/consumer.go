@@ -68,6 +68,8 @@ type ConsumerOptions struct {
 	Priority int
 	// Timeout overrides Limits.ConsumerTimeout if it is positive.
 	Timeout time.Duration
+	// ReturnsOverdue says that the Receiver is an OverdueReceiver, so that a timeout does not end the consumer.
+	ReturnsOverdue bool
 	// WasActive is set when the single active consumer of a group rejoins after a leader change.
 	// It then keeps that role.
 	WasActive bool
@@ -123,6 +125,12 @@ type Replay struct {
 
 // Applies reports whether a consumer of a queue of type t reads the log. r may be nil.
 func (r *Replay) Applies(t QueueType) bool { return r != nil && (t == Stream || r.From.Kind != 0) }
+
+// Rewound is the result of moving a share group to another position.
+type Rewound struct {
+	Restored  int64 // settled records that have become unsettled, without those that retention has removed
+	Discarded int64 // unsettled records that have become settled
+}
 
 // Delivery is one record handed to a consumer.
 type Delivery struct {
@@ -180,6 +188,22 @@ type RoleReceiver interface {
 func ReportRole(to Receiver, active bool) {
 	if to, ok := to.(RoleReceiver); ok {
 		to.SetActive(active)
+	}
+}
+
+// OverdueReceiver is a Receiver that outlasts its consumer timeout; see ConsumerOptions.ReturnsOverdue.
+type OverdueReceiver interface {
+	Receiver
+	// Overdue names records that the consumer has held for too long, under the rules of Deliver. The receiver must
+	// withdraw its credit and requeue them. The leader leaves that to the receiver, because only the receiver knows which
+	// of them its client has settled meanwhile. The leader repeats the call for as long as the consumer holds them.
+	Overdue(records []RecordID)
+}
+
+// ReportOverdue calls Overdue if to, which may be nil, is an OverdueReceiver.
+func ReportOverdue(to Receiver, records []RecordID) {
+	if to, ok := to.(OverdueReceiver); ok {
+		to.Overdue(records)
 	}
 }
 

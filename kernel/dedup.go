@@ -51,6 +51,11 @@ type IdempotencyKey struct {
 	// Retried marks an atomic publish that is repeated until it is stored, so a full queue makes no
 	// dead letter of it.
 	Retried bool
+	// UsesReserve marks an append of the delay service, whose messages free their disk space only by moving on. A disk
+	// alarm admits it while half of disk.low is free.
+	UsesReserve bool
+	// IgnoresLimit marks a scheduled message that is due. It was confirmed long ago, so a full queue does not refuse it.
+	IgnoresLimit bool
 	// ID is the deduplication ID. Each target checks it separately.
 	ID DedupID
 }

@@ -28,6 +28,7 @@ import (
 // The invariants are:
 //
 //   - Entries are sent in the order of their Append calls, and none is sent while another is in doubt.
+//     Only those of the delay service may go before others; see reserve.go.
 //   - No number is used twice. An entry that is sent again gets a new one.
 //   - A leader that has reported a number as not applied never applies it.
 //   - An entry fails with CodeUnknown if it is in doubt when the wait for a leader ends, and an unsent
@@ -68,6 +69,8 @@ type appendQueue struct {
 	room    kernel.Notifier // wakes the publishers that Wait delays
 	// progress is when the last outcome arrived, or the queue stopped being empty.
 	progress time.Time
+
+	isReserveTurn bool // see reserve.go
 }
 
 // entry is a queued append.
@@ -300,10 +303,7 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 	var list []*entry
 	g.mu.Lock()
 	for i, e := range g.queue.entries {
-		if e.queued.After(upTo) {
-			break
-		}
-		if e.complete {
+		if e.complete || e.queued.After(upTo) {
 			continue
 		}
 
@@ -316,7 +316,10 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 		list = append(list, e)
 	}
 
-	g.queue.trim()
+	q := &g.queue
+	unsent := slices.DeleteFunc(q.entries[q.sent:], func(e *entry) bool { return e.complete }) // some may have been overtaken
+	q.entries = q.entries[:q.sent+len(unsent)]
+	q.trim()
 	g.mu.Unlock()
 	if len(list) > 0 && err != nil && err != error(errClosed) {
 		g.client.cfg.Logger.Debug().Err(err).Int("messages", len(list)).
@@ -331,10 +334,9 @@ func (g *group) failEnded() {
 	var last time.Time
 	g.mu.Lock()
 	for _, e := range g.queue.entries {
-		if !g.client.ended(e.process) {
-			break
+		if g.client.ended(e.process) && e.queued.After(last) {
+			last = e.queued
 		}
-		last = e.queued
 	}
 	g.mu.Unlock()
 	if !last.IsZero() && !g.gone() {

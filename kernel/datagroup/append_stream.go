@@ -104,6 +104,7 @@ func (s *appendStream) run() error {
 			s.resolve(err)
 			if s.pressure != nil {
 				s.failQueued(s.pressure, func(e *entry) bool { return e.failFast })
+				s.beginReserveTurn()
 			}
 			return err
 		}
@@ -127,7 +128,7 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 	defer s.mu.Unlock()
 
 	q := &s.queue
-	unsent, size := q.entries[q.sent:], 0
+	unsent, size := q.sendable(), 0
 	if !open || len(unsent) == 0 {
 		return nil
 	}
@@ -137,7 +138,7 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 	}
 	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
 	for _, e := range unsent {
-		if size >= batchBytes {
+		if size >= batchBytes || e.process != unsent[0].process { // the leader checks one process per batch
 			break
 		}
 

@@ -146,6 +146,43 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 	}
 }
 
+func TestAppendsThatUseTheReserveOvertakeRefusedOnes(t *testing.T) {
+	slow.Skip(t)
+	for name, from := range map[string]int{"local leader": 0, "remote leader": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t)
+			g := c.nodes[from].Group(group1)
+			var waiting, due outcomes
+			for i := range uint64(5) {
+				appendValue(t, g, 1, &waiting, i)
+				a := &Append{Targets: testTargets, Record: &kernel.Record{}, Key: kernel.IdempotencyKey{UsesReserve: true}}
+				if err := g.Append(a, &due, i); err != nil {
+					t.Fatalf("Append: %v", err)
+				}
+			}
+
+			var stored atomic.Int64
+			c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) error {
+				if stored.Load() < 5 && !a.Key.UsesReserve {
+					return kernel.NewError(kernel.CodePressure, "low disk")
+				}
+				done.Completed(token, kernel.Result{Offset: stored.Add(1) - 1})
+				done.Flush()
+				return nil
+			})
+
+			for first, out := range map[int64]*outcomes{0: &due, 5: &waiting} {
+				for token, res := range out.await(t, 5) {
+					if want := first + int64(token); res != (kernel.Result{Offset: want}) {
+						t.Errorf("outcome of append %d: got %+v, want offset %d", token, res, want)
+					}
+				}
+			}
+		})
+	}
+}
+
 // An append that the leader still holds from a broken stream is not stored beside its repeat.
 func TestBrokenStreamStoresNothingAfterItsReplacement(t *testing.T) {
 	c := newCluster(t)

@@ -517,6 +517,9 @@ func (a *attachment) Admit(records, bytes int) bool {
 	return !ok || to.Admit(records, bytes)
 }
 
+// Overdue implements kernel.OverdueReceiver.
+func (a *attachment) Overdue(records []kernel.RecordID) { kernel.ReportOverdue(a.consumer.to, records) }
+
 // SetActive implements kernel.RoleReceiver.
 func (a *attachment) SetActive(active bool) {
 	a.active.Store(active)

@@ -471,6 +471,12 @@ func (c *servedConsumer) Ended(reason error) {
 	})
 }
 
+// Overdue implements kernel.OverdueReceiver.
+func (c *servedConsumer) Overdue(records []kernel.RecordID) {
+	event := &datagrouppb.ConsumerEvent_Overdue{Overdue: encodeIDs(records)}
+	c.stream.emit(&datagrouppb.ConsumerEvent{Consumer: c.id, Event: event})
+}
+
 // SetActive implements kernel.RoleReceiver.
 func (c *servedConsumer) SetActive(active bool) {
 	c.stream.emit(&datagrouppb.ConsumerEvent{Consumer: c.id, Event: &datagrouppb.ConsumerEvent_Active{Active: active}})

@@ -226,6 +226,8 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 		c.deliver(batch)
 	case *datagrouppb.ConsumerEvent_Ended:
 		c.end(e.Ended.Err())
+	case *datagrouppb.ConsumerEvent_Overdue:
+		kernel.ReportOverdue(c.to, decodeIDs(e.Overdue))
 	case *datagrouppb.ConsumerEvent_Active:
 		kernel.ReportRole(c.to, e.Active)
 	case *datagrouppb.ConsumerEvent_Qos2:

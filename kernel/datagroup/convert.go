@@ -54,13 +54,15 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 	}
 	if k := a.Key; k != (kernel.IdempotencyKey{}) {
 		msg.Key = &datagrouppb.IdempotencyKey{
-			Session:  []byte(k.Session),
-			PacketId: uint32(k.PacketID),
-			Part:     uint32(k.Part),
-			Epoch:    k.Epoch,
-			Atomic:   k.Atomic,
-			Retried:  k.Retried,
-			Id:       bytes.Clone(k.ID[:]),
+			Session:      []byte(k.Session),
+			PacketId:     uint32(k.PacketID),
+			Part:         uint32(k.Part),
+			Epoch:        k.Epoch,
+			Atomic:       k.Atomic,
+			Retried:      k.Retried,
+			UsesReserve:  k.UsesReserve,
+			IgnoresLimit: k.IgnoresLimit,
+			Id:           bytes.Clone(k.ID[:]),
 		}
 		size += len(k.Session)
 	}
@@ -115,12 +117,14 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 	}
 	if k := msg.Key; k != nil {
 		a.Key = kernel.IdempotencyKey{
-			Session:  string(k.Session),
-			PacketID: uint16(k.PacketId),
-			Part:     uint8(k.Part),
-			Epoch:    k.Epoch,
-			Atomic:   k.Atomic,
-			Retried:  k.Retried,
+			Session:      string(k.Session),
+			PacketID:     uint16(k.PacketId),
+			Part:         uint8(k.Part),
+			Epoch:        k.Epoch,
+			Atomic:       k.Atomic,
+			Retried:      k.Retried,
+			UsesReserve:  k.UsesReserve,
+			IgnoresLimit: k.IgnoresLimit,
 		}
 		copy(a.Key.ID[:], k.Id)
 	}
@@ -188,6 +192,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 		Priority:       int64(o.Priority),
 		Timeout:        int64(o.Timeout),
 		WasActive:      o.WasActive,
+		ReturnsOverdue: o.ReturnsOverdue,
 		Session:        []byte(o.Session),
 		Tag:            []byte(o.Tag),
 		OneCopy:        o.OneCopy,
@@ -222,18 +227,19 @@ func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 		Rejoin:       Rejoin(msg.Rejoin),
 		Partitions:   msg.Partitions,
 		Options: kernel.ConsumerOptions{
-			AutoSettle: msg.AutoSettle,
-			Exclusive:  msg.Exclusive,
-			Pull:       msg.Pull,
-			Priority:   int(msg.Priority),
-			Timeout:    time.Duration(msg.Timeout),
-			WasActive:  msg.WasActive,
-			Session:    string(msg.Session),
-			OneCopy:    msg.OneCopy,
-			Tag:        string(msg.Tag),
-			Channel:    int(msg.Channel),
-			Prefetch:   int(msg.Prefetch),
-			Since:      msg.Since,
+			AutoSettle:     msg.AutoSettle,
+			Exclusive:      msg.Exclusive,
+			Pull:           msg.Pull,
+			Priority:       int(msg.Priority),
+			Timeout:        time.Duration(msg.Timeout),
+			WasActive:      msg.WasActive,
+			ReturnsOverdue: msg.ReturnsOverdue,
+			Session:        string(msg.Session),
+			OneCopy:        msg.OneCopy,
+			Tag:            string(msg.Tag),
+			Channel:        int(msg.Channel),
+			Prefetch:       int(msg.Prefetch),
+			Since:          msg.Since,
 		},
 	}
 

@@ -7,8 +7,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // ShareGroup runs the operations of datagrouppb.Group on a share group in all data groups of its topic, in parallel. An
@@ -169,20 +167,6 @@ func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged in
 		purged += res.GetPurged()
 	}
 	return purged, err
-}
-
-// Rewind moves the share group in all partitions. It is not repeated after a leader change, because
-// a second move to the end would skip the records published in between. It returns how many settled
-// offsets become unsettled.
-func (g ShareGroup) Rewind(ctx context.Context, to kernel.Position) (restored int64, err error) {
-	list, err := ask(g, g.topic.Locations(),
-		func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.RewindResponse, error) {
-			return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to)}, rpc.Once)
-		})
-	for _, res := range list {
-		restored += res.GetRestored()
-	}
-	return restored, err
 }
 
 // SetOffsets moves the share group in the given partitions, and ignores those that do not exist. It

@@ -418,6 +418,13 @@ func (t *topicConsumer) qos2(c qos2Call) {
 	}
 }
 
+// Overdue implements kernel.OverdueReceiver.
+func (m *member) Overdue(records []kernel.RecordID) {
+	m.owner.delivering.Lock()
+	defer m.owner.delivering.Unlock()
+	kernel.ReportOverdue(m.owner.to, records)
+}
+
 // SetActive implements kernel.RoleReceiver. A queue with a single active consumer is in one data group.
 func (m *member) SetActive(active bool) { kernel.ReportRole(m.owner.to, active) }
 

@@ -211,7 +211,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 		Discards:      n.Discards,
 		Tasks:         n.cfg.Tasks,
 		OnFailure:     n.Fail,
-		Hold:          n.Alarms.PublishError,
+		Hold:          n.Alarms.AppendError,
 		AwaitClaims:   true,
 		CreateReplica: n.createReplica,
 		OnDisk: func(low bool, free, floor int64) {
@@ -248,7 +248,7 @@ func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 		Discards:  n.Discards,
 		Tasks:     n.cfg.Tasks,
 		OnFailure: n.Fail,
-		Hold:      n.Alarms.PublishError,
+		Hold:      n.Alarms.AppendError,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {
 				// No other node can take this group over, so it blocks publishers like a leader.

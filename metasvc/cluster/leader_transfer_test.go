@@ -140,6 +140,20 @@ func TestDiskShortage(t *testing.T) {
 	}
 }
 
+func TestReserveNeedsAQuorumWithHalfOfTheFloor(t *testing.T) {
+	for free, want := range map[[3]int64]bool{{50, 50, 0}: false, {90, 49, 49}: true} {
+		g := &GroupInfo{Group: 1, Voters: []string{"0", "1", "2"}}
+		v := &view{self: "0", state: &catalog.State{}, infos: map[string]*Info{}}
+		for i, id := range g.Voters {
+			v.infos[id] = &Info{Low: true, DiskSize: 1000, DiskFloor: 100, DiskFree: free[i], Groups: []*GroupInfo{g}}
+		}
+
+		if got := v.diskShortage().NoReserve; got != want {
+			t.Errorf("NoReserve with %v bytes free: got %v, want %v", free, got, want)
+		}
+	}
+}
+
 // TestLowInMemoryGroupBlocksOtherNodes checks that a node that leads no data group is reported
 // only while its in-memory group needs the disk.
 func TestLowInMemoryGroupBlocksOtherNodes(t *testing.T) {

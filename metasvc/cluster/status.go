@@ -169,6 +169,8 @@ type DiskShortage struct {
 	// Short and Voters describe a group that has no quorum left: of its Voters voters, Short are low on disk space or
 	// unreachable. Both are 0 if there is no such group.
 	Short, Voters int
+	// NoReserve is set if such a group also lacks a quorum of voters that have half of disk.low free.
+	NoReserve bool
 }
 
 // DiskShortage evaluates the latest heartbeats. It is cheap while no node is low.
@@ -196,14 +198,22 @@ func (v *view) diskShortage() (s DiskShortage) {
 		voters := len(g.GetVoters())
 		low := 0
 		down := 0
+		withReserve := 0
 		for _, id := range g.GetVoters() {
 			low, down = low+count(v.infos[id].GetLow()), down+count(!v.up(id))
+			withReserve += count(v.up(id) && hasReserve(v.infos[id]))
 		}
 		if low > 0 && voters > 1 && voters-low-down <= voters/2 {
 			s.Short, s.Voters = low+down, voters
+			s.NoReserve = s.NoReserve || withReserve <= voters/2
 		}
 	}
 	return s
+}
+
+// hasReserve reports whether a node is known to have half of disk.low free.
+func hasReserve(info *Info) bool {
+	return !info.GetLow() || (info.DiskSize > 0 && info.DiskFree >= info.DiskFloor/2)
 }
 
 // FullyReplicated polls the other members for up to a second and returns the Raft IDs of

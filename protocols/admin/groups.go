@@ -160,13 +160,18 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 		return api.NoContent{}, err
 	}
 
-	c.Audit(fields{"to": string(req.Body.To)})
-	var restored int64
+	audited := fields{"to": string(req.Body.To)}
+	if req.Body.Discard {
+		audited["discard"] = true
+	}
+	c.Audit(audited)
+
+	var res kernel.Rewound
 	err = c.withConn(req.VHost, func(conn *broker.Conn) (err error) {
 		vhost, name := req.VHost, req.Name
 		isKafka := req.Body.Kind == "kafka" || req.Body.Topic != ""
 		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
-			restored, err = conn.RewindGroup(c.ctx, name, to)
+			res, err = conn.RewindGroup(c.ctx, name, to, req.Body.Discard)
 			return err
 		}
 
@@ -180,11 +185,12 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 		}
 
 		c.Header().Set(api.GroupKindHeader, "kafka")
-		restored, err = conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
+		res.Restored, err = conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
 		return err
 	})
 	if err == nil {
-		c.Header().Set(api.RewoundHeader, strconv.FormatInt(restored, 10))
+		c.Header().Set(api.RewoundHeader, strconv.FormatInt(res.Restored, 10))
+		c.Header().Set(api.DiscardedHeader, strconv.FormatInt(res.Discarded, 10))
 	}
 	return api.NoContent{}, err
 }

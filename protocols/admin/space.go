@@ -86,6 +86,7 @@ func (c *caller) settledRecords(vhost, name string) (*settledRecords, error) {
 
 	s := &settledRecords{SettledRecords: api.SettledRecords{Readers: []api.BehindReader{}}, topic: t.Topic}
 	s.findOffsets(t.Stats.Partitions, groups)
+	s.Kept = s.findKept(t.Stats.Partitions, groups)
 	for i := range groups {
 		s.addShareGroup(&groups[i])
 	}

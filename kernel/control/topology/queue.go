@@ -276,11 +276,12 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 
 // RewindGroup moves a queue's position in all partitions, backward or forward. Earlier
 // records count as settled and later ones are redelivered. Consumers stay, but acks of
-// in-flight deliveries are ignored. It returns how many settled offsets it brings back. It needs
-// read and configure permission. Errors: CodeNotFound, CodeAccessRefused, CodeInvalid.
-func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position) (restored int64, err error) {
+// in-flight deliveries are ignored. A move to an offset or a time that would settle unsettled
+// messages fails with CodePrecondition, unless discard is set. It needs read and configure permission.
+// Other errors: CodeNotFound, CodeAccessRefused, CodeInvalid.
+func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position, discard bool) (sum kernel.Rewound, err error) {
 	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
-		return 0, kernel.Errorf(kernel.CodeInvalid, "position", "",
+		return sum, kernel.Errorf(kernel.CodeInvalid, "position", "",
 			"the position must be start, end, or a non-negative offset or time")
 	}
 
@@ -288,9 +289,12 @@ func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position)
 		if err := c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(g.Address)); err != nil {
 			return err
 		}
-		n, err := c.s.ops(g).Rewind(ctx, to)
-		restored += n
+
+		keepUnsettled := !discard && (to.Kind == kernel.AtOffset || to.Kind == kernel.AtTime)
+		res, err := c.s.ops(g).Rewind(ctx, to, keepUnsettled)
+		sum.Restored += res.Restored
+		sum.Discarded += res.Discarded
 		return err
 	})
-	return restored, err
+	return sum, err
 }

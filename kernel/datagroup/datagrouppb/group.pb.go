@@ -641,11 +641,14 @@ func (x *PurgeResponse) GetPurged() int64 {
 }
 
 type RewindRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	To            *kernelpb.Position     `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`                                                                                       // in all partitions
-	Offsets       map[int32]int64        `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by partition index; used if to is absent
-	IfUnused      bool                   `protobuf:"varint,4,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`                                                          // fail with CodePrecondition if the share group has consumers
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Group    *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	To       *kernelpb.Position     `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`                                                                                       // in all partitions
+	Offsets  map[int32]int64        `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by partition index; used if to is absent
+	IfUnused bool                   `protobuf:"varint,4,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`                                                          // fail with CodePrecondition if the share group has consumers
+	// These apply only with to.
+	KeepUnsettled bool `protobuf:"varint,5,opt,name=keep_unsettled,json=keepUnsettled,proto3" json:"keep_unsettled,omitempty"` // do not move if that would settle unsettled messages
+	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                      // do not move
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -708,11 +711,29 @@ func (x *RewindRequest) GetIfUnused() bool {
 	return false
 }
 
+func (x *RewindRequest) GetKeepUnsettled() bool {
+	if x != nil {
+		return x.KeepUnsettled
+	}
+	return false
+}
+
+func (x *RewindRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type RewindResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Restored      int64                  `protobuf:"varint,1,opt,name=restored,proto3" json:"restored,omitempty"` // the settled offsets that became unsettled
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Restored  int64                  `protobuf:"varint,1,opt,name=restored,proto3" json:"restored,omitempty"`   // the settled offsets that became unsettled
+	Discarded int64                  `protobuf:"varint,2,opt,name=discarded,proto3" json:"discarded,omitempty"` // the unsettled messages that became settled
+	// These are set if the share group was not moved.
+	WouldDiscard   int64 `protobuf:"varint,3,opt,name=would_discard,json=wouldDiscard,proto3" json:"would_discard,omitempty"`
+	FirstUnsettled int64 `protobuf:"varint,4,opt,name=first_unsettled,json=firstUnsettled,proto3" json:"first_unsettled,omitempty"` // the lowest unsettled offset in any partition, or the largest int64
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RewindResponse) Reset() {
@@ -748,6 +769,27 @@ func (*RewindResponse) Descriptor() ([]byte, []int) {
 func (x *RewindResponse) GetRestored() int64 {
 	if x != nil {
 		return x.Restored
+	}
+	return 0
+}
+
+func (x *RewindResponse) GetDiscarded() int64 {
+	if x != nil {
+		return x.Discarded
+	}
+	return 0
+}
+
+func (x *RewindResponse) GetWouldDiscard() int64 {
+	if x != nil {
+		return x.WouldDiscard
+	}
+	return 0
+}
+
+func (x *RewindResponse) GetFirstUnsettled() int64 {
+	if x != nil {
+		return x.FirstUnsettled
 	}
 	return 0
 }
@@ -2419,17 +2461,22 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"'\n" +
 	"\rPurgeResponse\x12\x16\n" +
-	"\x06purged\x18\x01 \x01(\x03R\x06purged\"\x90\x02\n" +
+	"\x06purged\x18\x01 \x01(\x03R\x06purged\"\xd0\x02\n" +
 	"\rRewindRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12(\n" +
 	"\x02to\x18\x02 \x01(\v2\x18.trivium.kernel.PositionR\x02to\x12G\n" +
 	"\aoffsets\x18\x03 \x03(\v2-.trivium.datagroup.RewindRequest.OffsetsEntryR\aoffsets\x12\x1b\n" +
-	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x1a:\n" +
+	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x12%\n" +
+	"\x0ekeep_unsettled\x18\x05 \x01(\bR\rkeepUnsettled\x12\x17\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x1a:\n" +
 	"\fOffsetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\",\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x98\x01\n" +
 	"\x0eRewindResponse\x12\x1a\n" +
-	"\brestored\x18\x01 \x01(\x03R\brestored\"O\n" +
+	"\brestored\x18\x01 \x01(\x03R\brestored\x12\x1c\n" +
+	"\tdiscarded\x18\x02 \x01(\x03R\tdiscarded\x12#\n" +
+	"\rwould_discard\x18\x03 \x01(\x03R\fwouldDiscard\x12'\n" +
+	"\x0ffirst_unsettled\x18\x04 \x01(\x03R\x0efirstUnsettled\"O\n" +
 	"\x10ProgressResponse\x12;\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1b.trivium.datagroup.ProgressR\n" +

@@ -494,6 +494,8 @@ type IdempotencyKey struct {
 	Atomic        bool                   `protobuf:"varint,5,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	Id            []byte                 `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
 	Retried       bool                   `protobuf:"varint,7,opt,name=retried,proto3" json:"retried,omitempty"`
+	UsesReserve   bool                   `protobuf:"varint,8,opt,name=uses_reserve,json=usesReserve,proto3" json:"uses_reserve,omitempty"`
+	IgnoresLimit  bool                   `protobuf:"varint,9,opt,name=ignores_limit,json=ignoresLimit,proto3" json:"ignores_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,6 +575,20 @@ func (x *IdempotencyKey) GetId() []byte {
 func (x *IdempotencyKey) GetRetried() bool {
 	if x != nil {
 		return x.Retried
+	}
+	return false
+}
+
+func (x *IdempotencyKey) GetUsesReserve() bool {
+	if x != nil {
+		return x.UsesReserve
+	}
+	return false
+}
+
+func (x *IdempotencyKey) GetIgnoresLimit() bool {
+	if x != nil {
+		return x.IgnoresLimit
 	}
 	return false
 }
@@ -1311,6 +1327,7 @@ type ConsumerJoin struct {
 	Since          int64                  `protobuf:"varint,20,opt,name=since,proto3" json:"since,omitempty"`
 	OneCopy        bool                   `protobuf:"varint,21,opt,name=one_copy,json=oneCopy,proto3" json:"one_copy,omitempty"`
 	Partitions     []int32                `protobuf:"varint,22,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
+	ReturnsOverdue bool                   `protobuf:"varint,23,opt,name=returns_overdue,json=returnsOverdue,proto3" json:"returns_overdue,omitempty"`
 	Id             uint64                 `protobuf:"fixed64,30,opt,name=id,proto3" json:"id,omitempty"` // the same in each join of a consumer
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1500,6 +1517,13 @@ func (x *ConsumerJoin) GetPartitions() []int32 {
 	return nil
 }
 
+func (x *ConsumerJoin) GetReturnsOverdue() bool {
+	if x != nil {
+		return x.ReturnsOverdue
+	}
+	return false
+}
+
 func (x *ConsumerJoin) GetId() uint64 {
 	if x != nil {
 		return x.Id
@@ -1648,6 +1672,7 @@ type ConsumerEvent struct {
 	//	*ConsumerEvent_PrefetchUnused
 	//	*ConsumerEvent_Paused
 	//	*ConsumerEvent_Active
+	//	*ConsumerEvent_Overdue
 	Event         isConsumerEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1769,6 +1794,15 @@ func (x *ConsumerEvent) GetActive() bool {
 	return false
 }
 
+func (x *ConsumerEvent) GetOverdue() *RecordIDs {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumerEvent_Overdue); ok {
+			return x.Overdue
+		}
+	}
+	return nil
+}
+
 type isConsumerEvent_Event interface {
 	isConsumerEvent_Event()
 }
@@ -1805,6 +1839,10 @@ type ConsumerEvent_Active struct {
 	Active bool `protobuf:"varint,9,opt,name=active,proto3,oneof"` // the consumer has become the single active consumer, or a standby
 }
 
+type ConsumerEvent_Overdue struct {
+	Overdue *RecordIDs `protobuf:"bytes,10,opt,name=overdue,proto3,oneof"` // see kernel.OverdueReceiver
+}
+
 func (*ConsumerEvent_Reply) isConsumerEvent_Event() {}
 
 func (*ConsumerEvent_Deliveries) isConsumerEvent_Event() {}
@@ -1820,6 +1858,8 @@ func (*ConsumerEvent_PrefetchUnused) isConsumerEvent_Event() {}
 func (*ConsumerEvent_Paused) isConsumerEvent_Event() {}
 
 func (*ConsumerEvent_Active) isConsumerEvent_Event() {}
+
+func (*ConsumerEvent_Overdue) isConsumerEvent_Event() {}
 
 type ConsumerReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2083,7 +2123,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x05R\aindexes\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x16\n" +
-	"\x06copies\x18\x04 \x01(\rR\x06copies\"\xb3\x01\n" +
+	"\x06copies\x18\x04 \x01(\rR\x06copies\"\xfb\x01\n" +
 	"\x0eIdempotencyKey\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x1b\n" +
 	"\tpacket_id\x18\x02 \x01(\rR\bpacketId\x12\x12\n" +
@@ -2091,7 +2131,9 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06atomic\x18\x05 \x01(\bR\x06atomic\x12\x0e\n" +
 	"\x02id\x18\x06 \x01(\fR\x02id\x12\x18\n" +
-	"\aretried\x18\a \x01(\bR\aretried\"B\n" +
+	"\aretried\x18\a \x01(\bR\aretried\x12!\n" +
+	"\fuses_reserve\x18\b \x01(\bR\vusesReserve\x12#\n" +
+	"\rignores_limit\x18\t \x01(\bR\fignoresLimit\"B\n" +
 	"\tAppendPut\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
@@ -2152,7 +2194,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xa5\x05\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xce\x05\n" +
 	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
@@ -2182,7 +2224,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\bone_copy\x18\x15 \x01(\bR\aoneCopy\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x16 \x03(\x05R\n" +
-	"partitions\x12\x0e\n" +
+	"partitions\x12'\n" +
+	"\x0freturns_overdue\x18\x17 \x01(\bR\x0ereturnsOverdue\x12\x0e\n" +
 	"\x02id\x18\x1e \x01(\x06R\x02id\"\x8e\x01\n" +
 	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
@@ -2194,7 +2237,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x0eConsumerEvents\x128\n" +
 	"\x06events\x18\x01 \x03(\v2 .trivium.datagroup.ConsumerEventR\x06events\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x06R\x06leader\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\x9e\x03\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\xd8\x03\n" +
 	"\rConsumerEvent\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x128\n" +
 	"\x05reply\x18\x02 \x01(\v2 .trivium.datagroup.ConsumerReplyH\x00R\x05reply\x12?\n" +
@@ -2206,7 +2249,9 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x0fprefetch_wanted\x18\x06 \x01(\rH\x00R\x0eprefetchWanted\x12)\n" +
 	"\x0fprefetch_unused\x18\a \x01(\rH\x00R\x0eprefetchUnused\x12\x18\n" +
 	"\x06paused\x18\b \x01(\bH\x00R\x06paused\x12\x18\n" +
-	"\x06active\x18\t \x01(\bH\x00R\x06activeB\a\n" +
+	"\x06active\x18\t \x01(\bH\x00R\x06active\x128\n" +
+	"\aoverdue\x18\n" +
+	" \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\aoverdueB\a\n" +
 	"\x05event\"\x93\x02\n" +
 	"\rConsumerReply\x12\x17\n" +
 	"\acall_id\x18\x01 \x01(\x04R\x06callId\x12+\n" +
@@ -2313,22 +2358,23 @@ var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
 	21, // 22: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
 	23, // 23: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
 	22, // 24: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
-	23, // 25: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
-	21, // 26: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
-	15, // 27: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
-	1,  // 28: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	23, // 29: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
-	3,  // 30: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
-	10, // 31: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
-	2,  // 32: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
-	8,  // 33: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
-	18, // 34: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
-	24, // 35: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
-	33, // [33:36] is the sub-list for method output_type
-	30, // [30:33] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	15, // 25: trivium.datagroup.ConsumerEvent.overdue:type_name -> trivium.datagroup.RecordIDs
+	23, // 26: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
+	21, // 27: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
+	15, // 28: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
+	1,  // 29: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	23, // 30: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
+	3,  // 31: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
+	10, // 32: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
+	2,  // 33: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
+	8,  // 34: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
+	18, // 35: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
+	24, // 36: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
+	34, // [34:37] is the sub-list for method output_type
+	31, // [31:34] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_datagrouppb_stream_proto_init() }
@@ -2355,6 +2401,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 		(*ConsumerEvent_PrefetchUnused)(nil),
 		(*ConsumerEvent_Paused)(nil),
 		(*ConsumerEvent_Active)(nil),
+		(*ConsumerEvent_Overdue)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -155,17 +155,30 @@ func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*d
 	consumers := g.active + g.joining
 	defer l.beginClosingAndUnlock(g)() // no consumer joins between the check and the rewind
 
-	res := &datagrouppb.RewindResponse{}
 	switch {
 	case req.IfUnused && consumers > 0:
 		return nil, kernel.Errorf(kernel.CodePrecondition, "group", g.addr.Group, "share group '%s' has %d consumers",
 			g.addr, consumers)
-	case req.To != nil:
-		res.Restored, err = l.store.Rewind(ctx, g.id, req.To.Kernel())
-	default:
-		res.Restored, err = l.store.RewindPartitions(ctx, g.id, req.Offsets)
+	case req.To == nil:
+		return rewound(l.store.RewindPartitions(ctx, g.id, req.Offsets))
+	case req.KeepUnsettled:
+		if err := l.SyncAcks(ctx); err != nil { // a message that was just acknowledged is no reason to refuse
+			return nil, err
+		}
 	}
-	return res, err
+
+	plan, err := l.store.PlanRewind(g.id, req.To.Kernel())
+	if err != nil {
+		return nil, err
+	}
+	if req.DryRun || (req.KeepUnsettled && plan.Discards > 0) {
+		return &datagrouppb.RewindResponse{WouldDiscard: plan.Discards, FirstUnsettled: plan.FirstUnsettled}, nil
+	}
+	return rewound(l.store.ApplyRewind(ctx, plan))
+}
+
+func rewound(res kernel.Rewound, err error) (*datagrouppb.RewindResponse, error) {
+	return &datagrouppb.RewindResponse{Restored: res.Restored, Discarded: res.Discarded}, err
 }
 
 func (s service) Progress(ctx context.Context, ref *datagrouppb.ShareGroup) (*datagrouppb.ProgressResponse, error) {

@@ -69,7 +69,8 @@ type Config struct {
 	OnDisk func(low bool, free, floor int64)
 	// Hold returns an error while publishes are to be refused, for a reason outside
 	// the replica. It is called for each publish, and must not block. May be nil.
-	Hold func() error
+	// usesReserve is that of kernel.IdempotencyKey.
+	Hold func(usesReserve bool) error
 	// CreateReplica creates the node's replica of a group that is split off. It calls write with an empty
 	// directory and log, unless the node has or had a replica of that group. After an error or a crash,
 	// the replica must be complete or absent. Only a group that is split needs it.
@@ -141,11 +142,11 @@ func (l Limits) withDefaults() Limits {
 }
 
 // held returns the error of Config.Hold, which refuses publishes for reasons outside the group.
-func (rep *Replica) held() error {
+func (rep *Replica) held(usesReserve bool) error {
 	if rep.cfg.Hold == nil {
 		return nil
 	}
-	err := rep.cfg.Hold()
+	err := rep.cfg.Hold(usesReserve)
 	if err != nil {
 		rep.metrics.Refused.Add(1)
 	}

@@ -25,6 +25,8 @@ type Consumer struct {
 	fetches  bool
 	tag      string
 	priority int
+	// returnsOverdue is that of kernel.ConsumerOptions.
+	returnsOverdue bool
 	// session names the session for QoS 2 deliveries; it may be empty.
 	session string
 	epoch   atomic.Uint64 // see SetEpoch
@@ -35,8 +37,9 @@ type Consumer struct {
 	firstWindow int           // see acquirePartial
 	capacity    int           // the last value of reported that the shard has seen
 	rampUp      rampUp
-	suspended   bool  // see Suspend
-	timedOut    error // nil unless its consumer timeout has ended it
+	suspended   bool   // see Suspend
+	timedOut    error  // nil unless its consumer timeout has ended it
+	overdueTick uint64 // shard.ticks when it was last told of overdue records, or 0
 	// browsing is set for a pull consumer that has acquired records, but none since it settled one. This is how an
 	// operator looks at a queue: acquire once and return the records. Such a return is not a failed attempt.
 	browsing   bool

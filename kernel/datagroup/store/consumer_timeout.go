@@ -6,23 +6,63 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// checkTimeouts removes overdue consumers and requeues their records. It repeats while the group has consumers.
+// checkTimeouts handles the consumers that have held a record for too long. It repeats while the group has consumers.
 func (s *shard) checkTimeouts(sg *shareGroup) {
 	if len(sg.consumers) == 0 {
 		return
 	}
 
 	s.atNextTick(sg, checkTimeouts)
-	for _, id := range sg.group.Overdue(s.clock.mono()) {
-		s.timeOut(sg.consumers[id], time.Duration(sg.group.Timeout(id)))
+	now := s.clock.mono()
+	for _, id := range sg.group.Overdue(now) {
+		c, timeout := sg.consumers[id], time.Duration(sg.group.Timeout(id))
+		if c.returnsOverdue {
+			s.reportOverdue(c, timeout, now)
+		} else {
+			s.timeOut(c, timeout)
+		}
 	}
 }
 
-func (s *shard) timeOut(c *Consumer, timeout time.Duration) {
+func (s *shard) logTimeout(c *Consumer, timeout time.Duration) {
 	address := c.share.Address()
 	s.log.Warn().Str("vhost", address.Tenant).Stringer("share_group", address).
 		Str("consumer", c.tag).Stringer("timeout", timeout).
 		Msg("consumer did not acknowledge a delivery within consumer-timeout; its messages are requeued")
+}
+
+// maxOverdue is the most records that a consumer is told of in one tick.
+const maxOverdue = 1 << 16
+
+// reportOverdue asks a consumer to requeue its overdue records. A suspended consumer is asked once it has resumed.
+func (s *shard) reportOverdue(c *Consumer, timeout time.Duration, now int64) {
+	if c.suspended {
+		return
+	}
+
+	isRepeated := c.overdueTick > 0 && c.overdueTick+1 >= s.ticks
+	if !isRepeated {
+		s.logTimeout(c, timeout)
+	}
+	c.overdueTick = s.ticks
+
+	var records []kernel.RecordID
+	for partition, offset := range c.group.OverdueRecords(c.id, now) {
+		records = append(records, kernel.RecordID{Partition: partition, Offset: offset})
+		if len(records) == maxOverdue {
+			break
+		}
+	}
+	c.group.Demote(c.id)
+
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	kernel.ReportOverdue(c.to, records)
+}
+
+// timeOut ends a consumer and requeues all its records.
+func (s *shard) timeOut(c *Consumer, timeout time.Duration) {
+	s.logTimeout(c, timeout)
 	c.timedOut = kernel.NewError(kernel.CodeTimeout,
 		"no acknowledgement within %d ms (x-consumer-timeout or the consumer-timeout policy)", timeout.Milliseconds())
 

@@ -65,7 +65,7 @@ func (rep *Replica) appendCopy(ctx context.Context, term uint64, p *Partition, c
 	}
 
 	rep.prop.mu.Lock()
-	err = rep.prop.admit()
+	err = rep.prop.admit(false)
 	rep.prop.mu.Unlock()
 	if err != nil {
 		return err

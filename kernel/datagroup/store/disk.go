@@ -135,6 +135,9 @@ func (d *disk) refuses() bool {
 	return d.low.Load()
 }
 
+// hasReserve reports whether there is space for the appends with kernel.IdempotencyKey.UsesReserve.
+func (d *disk) hasReserve() bool { return d.freeBytes.Load() >= d.floor/2 }
+
 // Disk returns the free bytes at the last check and the alarm threshold, or zeros if
 // unknown.
 func (rep *Replica) Disk() (free, floor int64) { return rep.disk.freeBytes.Load(), rep.disk.floor }

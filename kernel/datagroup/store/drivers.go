@@ -275,7 +275,7 @@ func (rep *Replica) tick() {
 	case rep.spiller != nil:
 		kernel.Signal(rep.spiller.wake)
 	case rep.snapshots == nil || rep.leading.Load() == 0:
-	case rep.disk.low.Load() && rep.snapshots.Wasteful():
+	case rep.disk.low.Load() && (rep.snapshots.Wasteful() || rep.logIsWasteful()):
 		rep.snapshots.ProposeFlush()
 	default:
 		rep.snapshots.Reclaim(rep.clock.mono(), rep.disk.freeBytes.Load(), rep.disk.floor)

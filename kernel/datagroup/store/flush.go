@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -30,6 +31,7 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 		Alone:       rep.alone,
 		Sending:     rep.sent.Any,
 		CheckDisk: func() {
+			rep.shrinkLog()
 			rep.disk.check()
 			if rep.tier != nil {
 				rep.tier.Wake() // there may be a new segment
@@ -46,6 +48,35 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 		CompactFailed: rep.compactor.failed,
 		CompactEnded:  func() { kernel.Signal(rep.compactor.wake) },
 	}, kept)
+}
+
+// The delay service writes during a disk alarm, and stops at half of disk.low. The write-ahead log alone can take that
+// much, and is usually truncated only by later writes, which would then never come. So while the disk is low, logIsWasteful
+// asks for the checkpoints that release the log, and shrinkLog removes its files.
+
+// minReleasedFraction is the part of Limits.FlushBytes that the log must hold to be worth a checkpoint.
+const minReleasedFraction = 8
+
+// logIsWasteful reports whether checkpoints would release much more of the write-ahead log than they write. The log is
+// kept from the older checkpoint on, so that can take two.
+func (rep *Replica) logIsWasteful() bool {
+	if rep.snapshots.Pending() || rep.snapshots.Full() {
+		return false
+	}
+
+	kept := rep.cfg.WAL.Bytes(rep.snapshots.Kept()[0].Manifest.Index+1, math.MaxUint64)
+	needed := rep.fsm.Log().HeadBytes()
+	free, _ := rep.Disk()
+	return kept >= rep.limits.FlushBytes/minReleasedFraction && min(kept, free) > 2*needed
+}
+
+func (rep *Replica) shrinkLog() {
+	if !rep.disk.low.Load() {
+		return
+	}
+	if err := rep.cfg.WAL.Shrink(); err != nil {
+		rep.cfg.Logger.Warn().Err(err).Msg("failed to remove old files of the write-ahead log; will retry at the next checkpoint")
+	}
 }
 
 // RequestFlush proposes a flush. If that fails, a later Apply retries.

@@ -114,7 +114,7 @@ func (s *shard) readWindowKeys(sg *shareGroup, w *window, budget int) {
 			s.unreadable(sg, &Consumer{pull: true}, w, next, next, err, s.clock.mono())
 		case v != nil && v.Offset == next:
 			level := sg.policy.DefaultLevel
-			if sg.mayPrioritize(w) {
+			if sg.policy.Levels > 0 { // not mayPrioritize, whose result can change while the record waits
 				level = sg.levelOf(v)
 			}
 			w.AddKey(hashKey(orderingKey(v, sg.policy.OrderBy)), level)

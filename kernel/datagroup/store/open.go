@@ -194,15 +194,17 @@ func checkLogContinues(log *wal.Group, index uint64, corrupt, alone bool) error 
 
 // checkDisk refuses publishes when the disk is low or flushes keep failing. Slow flushes
 // only delay publishers; see flushLags.
-func (rep *Replica) checkDisk() error {
+func (rep *Replica) checkDisk(usesReserve bool) error {
 	if !rep.disk.low.Load() && rep.cfg.WAL.CheckSpace() != nil {
 		rep.disk.check() // reserve the remaining log space for acks
 	}
-	if rep.disk.refuses() {
+
+	isExempt := usesReserve && rep.disk.hasReserve() && rep.cfg.WAL.CheckSpace() == nil && !rep.snapshots.Full()
+	if rep.disk.refuses() && !isExempt {
 		rep.metrics.Refused.Add(1)
 		return errLowDisk
 	}
-	if err := rep.held(); err != nil {
+	if err := rep.held(usesReserve); err != nil {
 		return err
 	}
 	if rep.snapshots.Failing() && rep.snapshots.Behind() {

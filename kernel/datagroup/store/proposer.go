@@ -61,7 +61,7 @@ type proposer struct {
 	clock  clock
 	limit  int64       // budget of bytes in flight
 	shared *NodeBudget // divides limit for waiting publishers; may be nil
-	room   func() error
+	room   func(usesReserve bool) error
 	boot   uint64
 	// delay starts the settlement batching timer.
 	delay func()
@@ -97,7 +97,7 @@ type proposer struct {
 
 func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	p := &proposer{boot: boot, limit: limit, out: out, clock: c, tails: make(map[PartitionID]*tail), changes: make(changes)}
-	p.room = func() error { return nil }
+	p.room = func(bool) error { return nil }
 	p.delay = func() {}
 	p.overlap.roundTrip = func() time.Duration { return 0 }
 	p.flushLags = func() bool { return false }
@@ -125,7 +125,7 @@ func (p *proposer) appendBatch(set *TargetSet, e *EncodedBatch, done kernel.Comp
 	n, size := p.sizeOf(set, raw)
 
 	p.mu.Lock()
-	if err := p.admitAppend(done); err != nil {
+	if err := p.admitAppend(done, false); err != nil {
 		p.mu.Unlock()
 		return err
 	}
@@ -162,8 +162,8 @@ func (p *proposer) proposeNow() {
 	p.SendDue()
 }
 
-// admit returns an error if no append may be added now. The caller holds mu.
-func (p *proposer) admit() error {
+// admit returns an error if no append may be added now. usesReserve is that of kernel.IdempotencyKey. The caller holds mu.
+func (p *proposer) admit(usesReserve bool) error {
 	switch {
 	case p.stopped:
 		return errStopped
@@ -171,7 +171,7 @@ func (p *proposer) admit() error {
 		return errNotLeading
 	}
 
-	if err := p.room(); err != nil {
+	if err := p.room(usesReserve); err != nil {
 		return err
 	}
 	if p.bytes.Load() > 4*p.limit {
@@ -609,11 +609,11 @@ func (p *proposer) append(pub *publication, most int) error {
 	}
 
 	p.mu.Lock()
-	if err := p.admitAppend(pub.done); err != nil {
+	if err := p.admitAppend(pub.done, pub.key.UsesReserve); err != nil {
 		p.mu.Unlock()
 		return err
 	}
-	if pub.set != nil {
+	if pub.set != nil && !pub.key.IgnoresLimit {
 		if err := p.checkRoom(pub.set, 1, int64(len(pub.r.Value))); err != nil {
 			p.mu.Unlock()
 			return err

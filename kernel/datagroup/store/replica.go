@@ -296,7 +296,8 @@ func (rep *Replica) AppendRecord(set *TargetSet, r *kernel.Record, opt RecordOpt
 	}
 
 	if rep.volatile { // the original does not survive the process either
-		p.key = kernel.IdempotencyKey{ID: p.key.ID, Atomic: p.key.Session != "" || p.key.Atomic, Retried: p.key.Retried}
+		p.key.Atomic = p.key.Atomic || p.key.Session != ""
+		p.key.Session = ""
 	}
 	return rep.publish(&p)
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -12,32 +13,63 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
-// Rewind durably moves a group in every partition. Earlier records become settled, later
-// ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
-// deliveries are ignored. It returns how many settled records become unsettled, without
-// those that retention has removed.
-// Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
-func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) (restored int64, err error) {
+// RewindPlan is a position of a share group that has been resolved to an offset in each partition.
+type RewindPlan struct {
+	// Discards is the number of unsettled messages before the position. Only another rewind can raise it.
+	Discards int64
+	// FirstUnsettled is the lowest unsettled offset in any partition, or math.MaxInt64 if there is none.
+	FirstUnsettled int64
+
+	share   *shareGroup
+	offsets map[int32]int64
+}
+
+// PlanRewind says what a rewind would do. Acks count once they are committed. Errors: CodeNotFound, CodeUnavailable.
+func (rep *Replica) PlanRewind(id ShareGroupID, to kernel.Position) (*RewindPlan, error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
-		return 0, fsm.ShareGroupNotFound(id)
+		return nil, fsm.ShareGroupNotFound(id)
 	}
 	offsets, err := rep.positions(sg.topic, to)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	return rep.seek(ctx, sg, func() map[int32]int64 { return offsets })
+
+	plan := &RewindPlan{FirstUnsettled: math.MaxInt64, share: sg, offsets: offsets}
+	if !sg.topic.shard.call(plan.countUnsettled) {
+		return nil, errStopped
+	}
+	return plan, nil
 }
 
-// RewindPartitions is like Rewind, but moves the group only in the given partitions. Offsets are clamped to the bounds
-// of the log.
+// countUnsettled runs on the shard. It leaves out the records that retention has deleted.
+func (p *RewindPlan) countUnsettled() {
+	for _, w := range p.share.windows {
+		start := w.part.Log.Start()
+		deleted := w.Unsettled(start)
+		p.Discards += max(w.Unsettled(p.offsets[w.part.Index])-deleted, 0)
+		if w.Unsettled(w.part.visibleEnd()) > deleted {
+			p.FirstUnsettled = min(p.FirstUnsettled, max(w.AckFloor(), start))
+		}
+	}
+}
+
+// ApplyRewind durably moves a group in every partition. Earlier records become settled, later ones unsettled, and
+// delivery counts reset. Consumers stay, but acks of in-flight deliveries are ignored.
+// Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
+func (rep *Replica) ApplyRewind(ctx context.Context, plan *RewindPlan) (kernel.Rewound, error) {
+	return rep.seek(ctx, plan.share, func() map[int32]int64 { return plan.offsets })
+}
+
+// RewindPartitions is like ApplyRewind, but moves the group only in the given partitions. Offsets are clamped to the
+// bounds of the log.
 //
 // The offsets are those of a Kafka client, for which the log starts with the complete history. That start stands for the
 // true start, because a reset to the earliest offset must not discard the unsettled records before it.
-func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) (restored int64, err error) {
+func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) (kernel.Rewound, error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
-		return 0, fsm.ShareGroupNotFound(id)
+		return kernel.Rewound{}, fsm.ShareGroupNotFound(id)
 	}
 	return rep.seek(ctx, sg, func() map[int32]int64 {
 		offsets := maps.Clone(offsets)
@@ -51,17 +83,17 @@ func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offse
 }
 
 // seek moves a group to the offsets that a function returns on the shard, by partition index.
-func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets func() map[int32]int64) (restored int64, err error) {
+func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets func() map[int32]int64) (res kernel.Rewound, err error) {
 	s := sg.topic.shard
 	var want []uint64
 	var moved <-chan fsm.CommandResult
 	err = errStopped
 	s.call(func() { want, moved, err = s.rewind(sg, offsets()) })
 	if err != nil {
-		return 0, err
+		return res, err
 	}
 	if _, err := result(ctx, moved); err != nil {
-		return 0, err
+		return res, err
 	}
 
 	err = errStopped
@@ -72,14 +104,15 @@ func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets func() map
 				continue
 			}
 
-			restored += w.restored
+			res.Restored += w.restored
+			res.Discarded += w.discarded
 			if w.seeks < want[i] {
 				err = kernel.Errorf(kernel.CodeUnavailable, "group", sg.Address().Group,
 					"the group was rewound concurrently; try again")
 			}
 		}
 	})
-	return restored, err
+	return res, err
 }
 
 // positions resolves a position to an offset per partition. If the error wraps a log.PendingError,

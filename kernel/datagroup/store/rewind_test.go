@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"fmt"
 	"math/rand"
 	"testing"
@@ -108,4 +109,14 @@ func TestStaleDeliveries(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Rewind plans and applies a rewind, whatever it discards.
+func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) (restored int64, err error) {
+	plan, err := rep.PlanRewind(id, to)
+	if err != nil {
+		return 0, err
+	}
+	res, err := rep.ApplyRewind(ctx, plan)
+	return res.Restored, err
 }

@@ -142,11 +142,11 @@ func senderOf(done kernel.Completion) (_ *Sender, amended *Amended) {
 
 // admitAppend calls admit, but first refuses the append of a Sender that is closed or belongs to another term. The
 // caller holds mu.
-func (p *proposer) admitAppend(done kernel.Completion) error {
+func (p *proposer) admitAppend(done kernel.Completion, usesReserve bool) error {
 	if s, _ := senderOf(done); s != nil && p.term != 0 && (s.closed || s.term != p.term) {
 		return errSenderClosed
 	}
-	return p.admit()
+	return p.admit(usesReserve)
 }
 
 // senderSection is the section of one Sender in a pending entry.

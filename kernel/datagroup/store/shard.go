@@ -491,6 +491,7 @@ func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 		w.exclude(0)
 		p.stuck.gaps.Settle(w.Window, 0)
 		p.forgetExpired()
+		w.discarded = skipped
 		w.restored = w.Unsettled(w.known) - remaining
 	}
 
@@ -743,16 +744,17 @@ func (s *shard) join(
 // addConsumer connects a receiver to a consumer that the share group has.
 func (s *shard) addConsumer(sg *shareGroup, id sharegroup.ConsumerID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
 	c := &Consumer{
-		share:    sg,
-		shard:    s,
-		group:    sg.group,
-		id:       id,
-		to:       to,
-		auto:     opt.AutoSettle,
-		pull:     opt.Pull,
-		fetches:  opt.Fetches,
-		tag:      opt.Tag,
-		priority: opt.Priority,
+		share:          sg,
+		shard:          s,
+		group:          sg.group,
+		id:             id,
+		to:             to,
+		auto:           opt.AutoSettle,
+		pull:           opt.Pull,
+		fetches:        opt.Fetches,
+		tag:            opt.Tag,
+		priority:       opt.Priority,
+		returnsOverdue: opt.ReturnsOverdue,
 	}
 	if opt.Session != "" {
 		c.session = kernel.SessionName(sg.Address().Tenant, opt.Session)

@@ -89,15 +89,16 @@ func (s *spiller) lags() bool { return s.behind() && !s.failing.Load() && !s.g.d
 
 // admit refuses publishes when the disk is low or spills fail, as checkDisk does for a
 // durable group.
-func (s *spiller) admit() error {
-	if s.g.disk.refuses() {
+func (s *spiller) admit(usesReserve bool) error {
+	isExempt := usesReserve && s.g.disk.hasReserve() && !s.full.Load() && !s.behind()
+	if s.g.disk.refuses() && !isExempt {
 		s.g.metrics.Refused.Add(1)
 		return errLowDisk
 	}
 	if s.failing.Load() && s.behind() {
 		return errSpill
 	}
-	return s.g.held()
+	return s.g.held(usesReserve)
 }
 
 // run calls step on each wakeup until ctx ends.

@@ -49,6 +49,11 @@ func (r *countingReceiver) Admit(records, bytes int) bool {
 	return !ok || a.Admit(records, bytes)
 }
 
+// Overdue implements kernel.OverdueReceiver.
+func (r *countingReceiver) Overdue(records []kernel.RecordID) {
+	kernel.ReportOverdue(r.Receiver, records)
+}
+
 // SetActive implements kernel.RoleReceiver.
 func (r *countingReceiver) SetActive(active bool) { kernel.ReportRole(r.Receiver, active) }
 

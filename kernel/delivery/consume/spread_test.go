@@ -275,7 +275,7 @@ func testPausePurgeRewind(t *testing.T, b *broker.Broker) {
 	}
 	q.wantCounts(0, 0, 1)
 
-	if _, err := q.c.RewindGroup(brokertest.Soon(t), q.name, kernel.Position{Kind: kernel.AtOffset, Value: 1}); err != nil {
+	if _, err := q.c.RewindGroup(brokertest.Soon(t), q.name, kernel.Position{Kind: kernel.AtOffset, Value: 1}, true); err != nil {
 		t.Fatal(err)
 	}
 	q.wantCounts(6, 0, 1)

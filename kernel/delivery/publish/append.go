@@ -19,18 +19,15 @@ type Append struct {
 	key         kernel.IdempotencyKey
 	transaction datagroup.Transaction
 	forward     []kernel.TopicID
+
+	scheduledFor *boundedQueue // nil unless the record is to wait for a queue that can refuse it
 }
+
+// UseReserve marks an append of the delay service; see kernel.IdempotencyKey.UsesReserve.
+func (a *Append) UseReserve() { a.key.UsesReserve = true }
 
 // Partitions returns where the append stores its message. The caller must not change the result.
 func (a *Append) Partitions() []datagroup.Partition { return a.set.Partitions }
-
-// Record returns the record as the partitions get it, with the changes of binding options. It aliases the routed record.
-func (a *Append) Record() *kernel.Record {
-	if a.rewrite == nil {
-		return a.record
-	}
-	return a.rewrite.apply(new(kernel.Record), a.record)
-}
 
 // ForLog reports whether the message reaches the partitions only through an exchange log.
 func (a *Append) ForLog() bool { return a.forLog }
@@ -78,6 +75,7 @@ const (
 type appender struct {
 	stop      <-chan struct{} // ends waits
 	pacing    Pacing
+	service   *Service           // nil unless the source is a Republisher
 	publisher *Publisher         // whose appends these are; nil for other sources
 	sequence  datagroup.Sequence // of the ordered appends
 
@@ -193,6 +191,7 @@ func (app *appender) awaitRoom(opt *appendOptions, g datagroup.Group) error {
 // pace waits before an append as app.pacing says.
 func (app *appender) pace(opt *appendOptions, a *Append) error {
 	switch {
+	case a.key.UsesReserve && app.service.queuesForDisk(a.location): // the room would come only with the end of the alarm
 	case app.pacing == InOrder:
 		return app.awaitRoom(opt, a.group)
 	case app.pacing == Eager && a.location.IsProcess():
@@ -201,6 +200,12 @@ func (app *appender) pace(opt *appendOptions, a *Append) error {
 		}
 	}
 	return nil
+}
+
+// queuesForDisk reports whether this node's append queue for a data group may be full of publishes that a disk alarm blocks.
+func (s *Service) queuesForDisk(loc kernel.Location) bool {
+	alarms := s.cfg.Alarms.Load()
+	return (alarms.Disk.On || alarms.Replicas.On) && !s.cfg.Groups.Direct(loc)
 }
 
 // appendAll makes each append a part of j, with its index as the token. A refusal is the outcome of

@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"context"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -97,6 +98,14 @@ func (p *Publisher) store(
 		}
 	}
 
+	var refusal error
+	if len(route.delayed) > 0 {
+		refusal = p.dropScheduledForFull(pub)
+	}
+	if refusal != nil && (pub.QoS2 != nil || p.atomic) { // no other target may get it
+		return nil, refusal
+	}
+
 	skipped, err := p.plan(pub, route.name, r)
 	if err == nil {
 		err = p.prepare(pub, r, len(route.inboxes)+len(route.logs.inboxes) > 0)
@@ -105,8 +114,12 @@ func (p *Publisher) store(
 	switch {
 	case err != nil:
 		return nil, err
-	case len(p.appends) > 1 || pub.Retain || awaitsNodes || skipped:
+	case len(p.appends) > 1 || pub.Retain || awaitsNodes || skipped || refusal != nil:
 		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: pub.QoS2 != nil, inboxes: len(route.inboxes)}
+		if refusal != nil {
+			j.Hold()
+			j.Completed(0, kernel.Result{Offset: -1, Err: refusal})
+		}
 		return j, p.appendParts(pub, j)
 	case len(p.appends) == 1:
 		return nil, p.append(&pub.append, &p.appends[0], done, token)
@@ -210,7 +223,7 @@ func (p *Publisher) prepare(pub *publication, r *kernel.Record, hasInboxes bool)
 		if i == 0 && direct {
 			continue
 		}
-		if err := p.checkCapacity(a.target, r, p.atomic && !direct); err != nil {
+		if err := p.checkCapacity(p.s.ctx, a.target, r, p.atomic && !direct); err != nil {
 			return err
 		}
 	}
@@ -228,9 +241,9 @@ func (p *Publisher) checkWaiting(waiter Waiter) error {
 
 // checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it
 // first waits for the earlier publishes, which a remote leader may not have seen yet.
-func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) error {
+func (p *Publisher) checkCapacity(ctx context.Context, t *target, r *kernel.Record, settle bool) error {
 	if settle {
-		if err := p.Settle(p.s.ctx); err != nil {
+		if err := p.Settle(ctx); err != nil {
 			return err
 		}
 	}
@@ -240,7 +253,7 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 		req.Partitions = append(req.Partitions, &datagrouppb.TopicPartition{Topic: part.Topic[:], Index: part.Index})
 	}
 
-	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(p.s.ctx, req)
+	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(ctx, req)
 	if kernel.CodeOf(err) == kernel.CodeDropped { // the queues have ended with their process
 		return nil
 	}

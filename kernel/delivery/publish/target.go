@@ -66,17 +66,22 @@ func (t *target) isBounded(v *metacache.View) bool {
 		return t.bounded
 	}
 
-	t.checked, t.bounded = revision, false
-	state := v.State()
-	for _, part := range t.set.Partitions {
-		topic, ok := state.TopicByID(part.Topic)
-		if !ok || topic.Kind != kernel.Plain {
-			continue
-		}
-		state.ShareGroupsOf(part.Topic, func(g *catalog.ShareGroup) {
-			l := v.Limits(topic, g)
-			t.bounded = t.bounded || (l != nil && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0))
-		})
-	}
+	t.checked = revision
+	t.bounded = slices.ContainsFunc(t.set.Partitions, func(p datagroup.Partition) bool { return isBounded(v, p.Topic) })
 	return t.bounded
+}
+
+// isBounded reports whether the queue of a topic rejects publishes when it is full.
+func isBounded(v *metacache.View, id kernel.TopicID) (bounded bool) {
+	state := v.State()
+	topic, ok := state.TopicByID(id)
+	if !ok || topic.Kind != kernel.Plain {
+		return false
+	}
+
+	state.ShareGroupsOf(id, func(g *catalog.ShareGroup) {
+		l := v.Limits(topic, g)
+		bounded = bounded || (l != nil && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0))
+	})
+	return bounded
 }

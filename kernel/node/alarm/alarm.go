@@ -70,6 +70,8 @@ type Monitor struct {
 	now       atomic.Pointer[Snapshot]
 	raised    [3]atomic.Uint64 // times raised: disk, memory, replicas
 
+	replicasHaveReserve atomic.Bool // see SetReplicas
+
 	// writeFailed is set if a failed write raised the disk alarm rather than the
 	// free-space threshold. used and limit are memory figures in bytes.
 	writeFailed atomic.Bool
@@ -199,8 +201,9 @@ func (m *Monitor) SetLeader(reason string) {
 }
 
 // SetReplicas raises or clears the replica disk alarm. low counts the voters that are low
-// on disk or down.
-func (m *Monitor) SetReplicas(on bool, low, voters int) {
+// on disk or down. hasReserve says that a quorum of each data group still has half of disk.low free.
+func (m *Monitor) SetReplicas(on, hasReserve bool, low, voters int) {
+	m.replicasHaveReserve.Store(hasReserve)
 	if m.now.Load().Replicas.On == on {
 		return
 	}
@@ -230,11 +233,16 @@ var errLowMemory = &kernel.Error{Code: kernel.CodePressure, Detail: "the node is
 
 // PublishError returns the error for publishes during a memory or replica alarm. The store
 // checks its own disk.
-func (m *Monitor) PublishError() error {
+func (m *Monitor) PublishError() error { return m.AppendError(false) }
+
+// AppendError is PublishError for an append that may have kernel.IdempotencyKey.UsesReserve. Replicas hold the same
+// messages, so messages that fill one disk usually raise the replica alarm too.
+func (m *Monitor) AppendError(usesReserve bool) error {
+	isExempt := usesReserve && m.replicasHaveReserve.Load()
 	switch now := m.now.Load(); {
 	case now.Memory.On:
 		return errLowMemory
-	case now.Replicas.On:
+	case now.Replicas.On && !isExempt:
 		return errLowReplicas
 	}
 	return nil

@@ -58,6 +58,7 @@ var (
 // Headers of the response to RewindGroup.
 const (
 	RewoundHeader   = "X-Rewound"    // the number of offsets that the group gets again
+	DiscardedHeader = "X-Discarded"  // the number of unsettled messages that a share group has skipped
 	GroupKindHeader = "X-Group-Kind" // "kafka" for a Kafka consumer group, else absent
 )
 
@@ -75,6 +76,8 @@ type RewindSettings struct {
 	Kind string `json:"kind,omitempty"`
 	// Topic also selects a Kafka consumer group, and moves the group in this topic only.
 	Topic string `json:"topic,omitempty"`
+	// Discard lets a share group move to an offset or a time even if it has unacknowledged messages before that position.
+	Discard bool `json:"discard,omitempty"`
 }
 
 // TextOrNumber is a JSON string, or the text of a JSON number.

@@ -128,8 +128,19 @@ type TopicDetails struct {
 // SettledRecords describes the oldest records of a topic, up to the first that one of its share groups
 // has not settled. A topic without share groups has none.
 type SettledRecords struct {
-	Records int64          `json:"records"`   // the number of settled records, counted as offsets
-	Readers []BehindReader `json:"unread_by"` // the readers that would lose records if the settled records were deleted
+	Records int64          `json:"records"`        // the number of settled records, counted as offsets
+	Readers []BehindReader `json:"unread_by"`      // the readers that would lose records if the settled records were deleted
+	Kept    *KeptRecords   `json:"kept,omitempty"` // absent if no settled record stays
+}
+
+// KeptRecords describes the settled records that cannot be deleted, because they follow an unacknowledged message.
+type KeptRecords struct {
+	// Records is their number in all partitions. It is an upper bound if the topic has several share groups.
+	Records     int64  `json:"records"`
+	Group       string `json:"group"`       // the share group that has not acknowledged the message
+	Partition   int32  `json:"partition"`   // of the message that keeps the most records
+	Offset      int64  `json:"offset"`      // of that message
+	Explanation string `json:"explanation"` // the same in sentences, and what removes the records
 }
 
 // Topic describes a topic.

@@ -1,10 +1,13 @@
 package problem
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
@@ -16,7 +19,8 @@ const (
 	backlogShare = 16
 )
 
-// ofBacklogs names the offline sessions and the queues without consumers that fill the disk, while a node has a disk alarm.
+// ofBacklogs names the offline sessions, the queues without consumers and the delayed messages that fill the disk, while a
+// node has a disk alarm.
 func (s *Service) ofBacklogs(ctx context.Context, nodes []*statuspb.NodeFigures) (list []Problem) {
 	var keptFree int64
 	for _, n := range nodes {
@@ -28,7 +32,8 @@ func (s *Service) ofBacklogs(ctx context.Context, nodes []*statuspb.NodeFigures)
 		return nil
 	}
 
-	for _, b := range s.broker.Status.UnreadBacklogs(ctx, max(keptFree/backlogShare, 1), maxNamedBacklogs) {
+	minBytes := max(keptFree/backlogShare, 1)
+	for _, b := range s.broker.Status.UnreadBacklogs(ctx, minBytes, maxNamedBacklogs) {
 		p := Problem{
 			Kind:     Backlog,
 			Severity: Warning,
@@ -53,6 +58,33 @@ func (s *Service) ofBacklogs(ctx context.Context, nodes []*statuspb.NodeFigures)
 			p.Public = Text{p.Message, p.Advice}
 		}
 		list = append(list, p)
+	}
+	return append(list, s.ofDelayedBacklogs(ctx, minBytes)...)
+}
+
+// ofDelayedBacklogs names the tenants with the most bytes of scheduled and delayed messages, from minBytes on.
+func (s *Service) ofDelayedBacklogs(ctx context.Context, minBytes int64) (list []Problem) {
+	topics := s.broker.Status.Topics(func(t *kernel.Topic) bool { return t.Kind == kernel.Delay })
+	s.broker.Status.MeasureTopics(ctx, topics)
+
+	size := func(t status.Topic) int64 { return t.Stats.GetSpace().GetDisk() }
+	topics = slices.DeleteFunc(topics, func(t status.Topic) bool { return size(t) < minBytes || t.Length() == 0 })
+	slices.SortFunc(topics, func(a, b status.Topic) int { return cmp.Compare(size(b), size(a)) })
+
+	for _, t := range topics[:min(len(topics), maxNamedBacklogs)] {
+		message := fmt.Sprintf("Tenant '%s' keeps about %.1f MiB of scheduled or delayed messages (%d waiting).",
+			t.Tenant, float64(size(t))/(1<<20), t.Length())
+		list = append(list, Problem{
+			Kind:     Backlog,
+			Severity: Warning,
+			Tenant:   t.Tenant,
+			Title:    "Scheduled messages fill the disk",
+			Message:  message,
+			Advice: "They are delivered when they are due, also during the alarm, as long as half of disk.low is free. " +
+				"If you cannot wait for that, add disk space. To discard them all, run: " +
+				kernel.Command("", []string{"tenant", "purge-delayed"}, t.Tenant),
+			Public: Text{message, askOperator},
+		})
 	}
 	return list
 }

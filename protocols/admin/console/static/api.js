@@ -50,7 +50,7 @@ async function readLines(response, onLine) {
  * Sends a request below base and returns the decoded response. A string body is sent as it is.
  * With onLine, the response is a stream of JSON lines, which are passed to it as they arrive.
  */
-export async function request(method, url, { body, headers, signal, raw, onLine, base = "api/" } = {}) {
+export async function request(method, url, { body, headers, signal, raw, onLine, onHeaders, base = "api/" } = {}) {
   // Browsers resolve these segments even when encoded, which would address another object.
   if (/(^|\/)\.\.?(\/|$)/.test(url.split("?")[0])) {
     throw new ApiError(400, { reason: 'Browsers cannot address objects named "." or "..". Use the command line.' });
@@ -79,6 +79,7 @@ export async function request(method, url, { body, headers, signal, raw, onLine,
     throw error;
   }
   if (method !== "GET") changes.set(changes.get() + 1);
+  onHeaders?.(response.headers);
   const warning = response.headers.get("X-Warning");
   if (warning && !url.includes("dry_run")) changeWarnings.add(decodeURIComponent(warning));
   if (raw) return text;

@@ -79,14 +79,25 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
       },
       { name: "time", label: "Time", type: "datetime-local", required: true, when: (v) => v.to === "time" },
       { name: "offset", label: "Offset", type: "number", required: true, when: (v) => v.to === "offset" },
+      {
+        name: "discard",
+        label: "Discard unacknowledged messages before this position",
+        type: "checkbox",
+        help: "Otherwise the rewind is refused if there are any, and tells you their number.",
+        when: (v) => !kafka && (v.to === "time" || v.to === "offset"),
+      },
     ],
-    async submit({ to, time, offset }) {
+    async submit({ to, time, offset, discard }) {
       if (to === "time") to = new Date(time).toISOString();
       if (to === "offset") to = offset;
+      let discarded = 0;
       await request("POST", path`groups/${vhost}/${name}/rewind`, {
-        body: { to, topic, kind: kafka ? "kafka" : undefined },
+        body: { to, topic, kind: kafka ? "kafka" : undefined, discard: Boolean(discard) },
+        onHeaders(headers) {
+          discarded = Number(headers.get("X-Discarded"));
+        },
       });
-      return `Moved ${name}.`;
+      return discarded > 0 ? `Moved ${name}, and discarded ${plural(discarded, "message")}.` : `Moved ${name}.`;
     },
   });
 }

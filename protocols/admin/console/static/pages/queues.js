@@ -297,7 +297,7 @@ export function deleteTopic({ vhost, name }, leavePage) {
 }
 
 /** Says what is deleted and who loses it, from the response of GET topics/{vhost}/{name}/settled. */
-function describeSettled({ records, unread_by }) {
+function describeSettled({ records, unread_by, kept }) {
   const kinds = { kafka: "Kafka group", stream: "stream", replay: "a replay consumer of" };
   const readers = unread_by.map(
     (reader) => `${kinds[reader.kind]} ${reader.name || "that you may not see"} (${plural(reader.records, "message")})`,
@@ -306,7 +306,8 @@ function describeSettled({ records, unread_by }) {
     `This deletes ${plural(records, "message")} that all share groups have acknowledged. They can no longer be replayed. ` +
     (readers.length > 0
       ? `These readers lose messages: ${readers.join(", ")}.`
-      : "No Kafka group or stream loses messages.")
+      : "No Kafka group or stream loses messages.") +
+    (kept ? ` ${kept.explanation}` : "")
   );
 }
 
