@@ -33,17 +33,18 @@ type consumer struct {
 	maxMessage uint64 // bytes; 0 means no limit
 
 	// These belong to the reader.
-	temporary string     // a queue that ends with the link
-	run       kernel.Ack // outcomes that the kernel has not seen
-	hasRun    bool
-	listed    bool // in conn.settling
+	temporary string // a queue that ends with the link
+	listed    bool   // in conn.settling
 
 	// These are guarded by the lock of the Outbox.
 	window        flow.Window
 	deliveryCount uint32
 	credit        uint32
 	waiting       []outgoing
-	held          int // number of this link's entries in session.unsettled
+	held          int        // number of this link's entries in session.unsettled
+	timedOut      int        // how many of them have timed out
+	run           kernel.Ack // outcomes that the kernel has not seen
+	hasRun        bool
 	unflushed     int // number of outcomes in run
 	released      bool
 	endedBy       error // why the kernel has ended the consumer before its attach was answered
@@ -71,7 +72,7 @@ func (l *consumer) Room() int {
 
 // room returns how many more messages can be sent at once. The caller holds the lock of the Outbox.
 func (l *consumer) room() int {
-	if len(l.waiting) > 0 || l.s.window == 0 {
+	if len(l.waiting) > 0 || l.s.window == 0 || l.timedOut > 0 {
 		return 0
 	}
 	return int(min(l.credit, uint32(max(flow.MaxUnsettled-l.held, 0))))
@@ -84,6 +85,9 @@ func (l *consumer) prefetch() int { return l.held + int(min(l.credit, flow.MaxUn
 // credit plus the deliveries whose outcome the kernel has not seen. A credit above the largest prefetch of AMQP 0-9-1
 // counts as no limit.
 func (l *consumer) Capacity() int {
+	if l.timedOut > 0 {
+		return l.held - l.timedOut + l.unflushed
+	}
 	if l.credit > math.MaxUint16 {
 		return kernel.UnlimitedCapacity
 	}
@@ -117,7 +121,7 @@ func (l *consumer) deliver(batch []kernel.Delivery, credit int) {
 	bytes := 0
 	for i := range batch {
 		d := &batch[i]
-		if !l.usable() {
+		if !l.usable() || l.timedOut > 0 {
 			l.member.Settle(kernel.Cancel, d.Partition, d.Offset, d.Offset)
 			continue
 		}
@@ -269,7 +273,7 @@ func (l *consumer) begin(m *outgoing) {
 	m.deliveryID = some(uint32(s.delivered))
 	if l.member != nil && !l.settlesAtOnce() {
 		l.held++
-		s.unsettled.add(delivery{s.delivered, l, m.record})
+		s.unsettled.add(delivery{number: s.delivered, link: l, id: m.record})
 	}
 
 	s.delivered++

@@ -89,6 +89,11 @@ func (s *session) settle(d delivery, ack kernel.Ack) {
 	s.settled++
 
 	l := d.link
+	if d.timedOut {
+		l.settleTimedOut()
+		return
+	}
+
 	ack.Partition, ack.First, ack.Last = d.id.Partition, d.id.Offset, d.id.Offset
 	if l.hasRun && l.run.IsContinuedBy(&ack) {
 		l.run.Last++

@@ -95,7 +95,8 @@ func (l *consumer) runDrain() {
 		out.Lock()
 		before := len(out.Buf)
 		d.acquiring, d.ready = false, ready
-		d.exhausted = hasRoom && answered && d.serial == serial && d.arrived == arrived
+		foundNothing := hasRoom && answered && d.serial == serial && d.arrived == arrived
+		d.exhausted = foundNothing || l.timedOut > 0
 		l.answerDrain()
 		out.UnlockAndWake(before)
 	}

@@ -148,7 +148,11 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 		}
 	}
 
-	opt := kernel.ConsumerOptions{Tag: a.Name, Channel: int(l.s.channel), Replay: replay}
+	opt := kernel.ConsumerOptions{Tag: a.Name, Channel: int(l.s.channel), Replay: replay, ReturnsOverdue: true}
+	opt.Timeout, err = timeoutOf(a)
+	if err != nil {
+		return err
+	}
 	if kernel.IsShare(queue) {
 		_, opt.Create, _ = kernel.ParseShare("", queue) // Address has checked it
 	}

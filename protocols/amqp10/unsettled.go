@@ -12,6 +12,8 @@ type delivery struct {
 	number int64     // counts the session's deliveries; its low 32 bits are the delivery ID
 	link   *consumer // nil once it is settled
 	id     kernel.RecordID
+
+	timedOut bool // the record has returned to its queue; see timeout.go
 }
 
 // unsettled holds a session's deliveries in order, so that the cost of a disposition depends on the number of
