@@ -162,7 +162,7 @@ func TestRewindsKeepTheStuckMessage(t *testing.T) {
 			t.Errorf("DeleteRecords beyond the stuck message = %+v, want an error", got)
 		}
 
-		s.command("group", "rewind", "jobs", "5")
+		s.command("group", "rewind", "jobs", "5", "--discard")
 		s.awaitReady(1)
 		if d := s.get(s.ch, "jobs"); len(d.Body) != messageSize {
 			t.Errorf("after a move into the gap, the first message has %d bytes, want the last message", len(d.Body))

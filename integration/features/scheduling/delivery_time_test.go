@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
-	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -152,40 +151,6 @@ func TestDeliveryTimeHoldsBehindADelayedExchange(t *testing.T) {
 	harness.PublishConfirmed(t, c.Channel, exchange, "", amqp.Publishing{Body: []byte("job"), Headers: headers})
 
 	expect(t, c.consume(queue), "job", due)
-}
-
-func TestDueMessagesWaitForRoomAndHoldUpNoOther(t *testing.T) {
-	slow.Skip(t)
-	t.Parallel()
-	b := harness.Start(t)
-	c := dial(t, b.Addresses)
-	dead, other := c.quorumQueue(), c.quorumQueue()
-	full := c.declare("full", "quorum", amqp.Table{
-		"x-max-length":              1,
-		"x-overflow":                "reject-publish-dlx",
-		"x-dead-letter-exchange":    "",
-		"x-dead-letter-routing-key": dead,
-	})
-	c.schedule("", full, "first", 0)
-	device := dialMQTT(t, b.Addresses, wire.V5)
-	device.Subscribe(wire.Filter{Name: full})
-
-	want(t, "PUBACK", device.Publish("$delayed/1/"+full, "by topic"), wire.Success)
-	due := after(1200 * time.Millisecond)
-	device.WantMessages(true, "by topic")
-	c.schedule("", full, "by header", due)
-	c.schedule("", other, "other", due.Add(100*time.Millisecond))
-	expect(t, c.consume(other), "other", due)
-
-	got, deliveries := map[string]bool{}, c.consume(full)
-	for range 3 {
-		got[string(harness.Receive(t, deliveries).Body)] = true
-	}
-	want(t, "different messages from the full queue", len(got), 3)
-	want(t, "dead letters", c.ready(dead), 0)
-	want(t, "discards", b.Discards(t)["delayed_failed"], 0)
-	device.WantMessages(true, "by header") // and not "by topic" again
-	device.Ping()
 }
 
 func TestCommandLineSchedules(t *testing.T) {

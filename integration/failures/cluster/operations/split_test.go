@@ -302,6 +302,10 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 	s.waitDepth("dead", count)
 	harness.Must(t, ch.Close())
 	api.Must(t, "POST", "/api/groups/%2F/$share%2Fg%2Forders/rewind", map[string]string{"to": "start"})
+	refusal := api.Expect(t, 400, "POST", "/api/groups/%2F/$share%2Fg%2Forders/rewind", map[string]int{"to": count})
+	if want := fmt.Sprintf("would discard %d messages", count); !strings.Contains(refusal, want) {
+		t.Errorf("rewind past the backlog: got %s, want %q", refusal, want)
+	}
 
 	if purged, err := s.channel(s.near).QueuePurge(queue, false); purged != count || err != nil {
 		t.Errorf("purge after the rewind: got %d messages and error %v, want %d", purged, err, count)
