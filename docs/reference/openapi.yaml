@@ -5596,6 +5596,24 @@ components:
         client_id: {type: string}
         member_id: {type: string}
         peer_host: {type: string}
+    KeptRecords:
+      type: object
+      properties:
+        explanation:
+          type: string
+          description: the same in sentences, and what removes the records
+        group:
+          type: string
+          description: the share group that has not acknowledged the message
+        offset: {type: integer, format: int64, description: of that message}
+        partition:
+          type: integer
+          format: int32
+          description: of the message that keeps the most records
+        records:
+          type: integer
+          format: int64
+          description: records is their number in all partitions. It is an upper bound if the topic has several share groups.
     KeyExplanation:
       type: object
       properties:
@@ -6758,6 +6776,10 @@ components:
     RewindSettings:
       type: object
       properties:
+        discard:
+          type: boolean
+          description: discard lets a share group move to an offset or a time even if it has unacknowledged messages before that position.
+          x-omitempty: true
         kind:
           type: string
           description: kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
@@ -6985,6 +7007,9 @@ components:
     SettledRecords:
       type: object
       properties:
+        kept:
+          description: absent if no settled record stays
+          allOf: [{$ref: '#/components/schemas/KeptRecords'}]
         records:
           type: integer
           format: int64
