@@ -69,14 +69,14 @@ func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size 
 
 // createTopic reports whether the topic is new. It waits for the leaders: if Kafka refuses a producer's
 // first batch and accepts the second, the producer retries the first until it times out.
-func (l *kafkaLoad) createTopic(b *testing.B, name string, partitions int, configs map[string]*string) bool {
-	_, err := l.admin.CreateTopic(b.Context(), int32(partitions), int16(len(l.processes)), configs, name)
+func (s *kafkaSystem) createTopic(b *testing.B, name string, partitions int, configs map[string]*string) bool {
+	_, err := s.admin.CreateTopic(b.Context(), int32(partitions), int16(len(s.processes)), configs, name)
 	if errors.Is(err, kerr.TopicAlreadyExists) {
 		return false
 	}
 	harness.Must(b, err)
 	wait.For(wait.Within(b, recoveryLimit), "all partitions of "+name+" have leaders", func() bool {
-		ends, err := l.admin.ListEndOffsets(b.Context(), name)
+		ends, err := s.admin.ListEndOffsets(b.Context(), name)
 		return err == nil && ends.Error() == nil && len(ends[name]) == partitions
 	})
 	return true

@@ -40,7 +40,9 @@ type kafkaSystem struct {
 	admin     *kadm.Client
 	request   kmsg.Requestor
 	processes []*harness.Process
-	flush     *string // flush.messages of Kafka's topics; nil for Trivium
+	flush     *string         // flush.messages of Kafka's topics; nil for Trivium
+	node      *harness.Broker // nil for Kafka and in a cluster
+	trivium   *kafkaSystem    // the system that Kafka is compared with
 	// warmups holds the time for which each tool must still run, by row. Kafka's JVMs compile their code
 	// meanwhile, and share the cores to do so.
 	warmups map[string]time.Duration
@@ -69,6 +71,7 @@ var kafkaRows = []kafkaRow{
 	{"Produce with franz-go", 10_000, (*kafkaLoad).produceWithFranz},
 	{"Produce with franz-go's default buffer", 100_000, (*kafkaLoad).produceWithDefaultBuffer},
 	{"Consume", 50_000, (*kafkaLoad).consume},
+	{singleRow, 0, (*kafkaLoad).consumeSingle},
 	{tlsRow, 50_000, (*kafkaLoad).consumeOverTLS},
 	{"Share consume", 20_000, (*kafkaLoad).shareConsume},
 	{latencyRow, 200, (*kafkaLoad).roundTrips},
@@ -97,7 +100,8 @@ func compareWithKafka(b *testing.B, nodes int) {
 		var loads []*kafkaLoad
 		for _, row := range kafkaRows {
 			title := row.title + ", " + size.title
-			if !selected(b, title) || (row.title == tlsRow && nodes > 1) {
+			needsOneNode := row.title == tlsRow || row.title == singleRow
+			if !selected(b, title) || (needsOneNode && nodes > 1) || (row.title == singleRow && size.bytes != 100) {
 				continue
 			}
 			if systems == nil {
@@ -122,7 +126,7 @@ func startKafkaSystems(b *testing.B, nodes int) []*kafkaSystem {
 	}
 
 	config := harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: nodes, Properties: kafkaProperties}
-	defaults := &kafkaSystem{name: results.Kafka, flush: new("9223372036854775807")}
+	defaults := &kafkaSystem{name: results.Kafka, flush: new("9223372036854775807"), trivium: ours}
 	if nodes == 1 {
 		defaults.secure = newKafkaTLS(b)
 		config.Listener = defaults.secure.kafkaListener
@@ -147,6 +151,7 @@ func startTriviumSystem(b *testing.B, name, bin string, nodes int) *kafkaSystem 
 	if nodes == 1 {
 		s.secure = newKafkaTLS(b)
 		node := harness.StartBinary(b, bin, s.secure.triviumFlags()...)
+		s.node = node
 		s.processes = append(s.processes, &node.Process)
 		s.connect(b, node.Addresses)
 		return s

@@ -68,6 +68,7 @@ var comparisons = []comparison{
 	},
 	{block: "uploads", section: "[Memory](#peak-memory)", figures: []results.Figure{results.Elapsed, results.PeakMemory}},
 	{block: "kafka", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate, results.MeanLatency}},
+	{block: "kafka-replay", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate}},
 	{block: "kafka-variants", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate}},
 	{
 		block:   "kafka-cluster",

@@ -43,7 +43,15 @@ var parts = []part{
 		benchmark: "Kafka",
 		needs:     []*need{kafka, kafkaTools},
 		trial:     "-warmup 0s -seconds 0.1",
-		args:      []string{"-only", "^(Produce|Consume),|(franz-go|Share consume|latency), 100 B"},
+		args:      []string{"-only", "^Produce,|(franz-go|Share consume|latency), 100 B"},
+	},
+	{
+		name:      "kafka-replay",
+		minutes:   3,
+		benchmark: "Kafka",
+		needs:     []*need{kafka, kafkaTools},
+		trial:     "-warmup 0s -seconds 0.1",
+		args:      []string{"-only", "^Consume(,| single)"},
 	},
 	{
 		name:      "kafka-variants",
