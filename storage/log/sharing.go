@@ -158,17 +158,17 @@ func (s *sharing) nthCopy(first int32, nth int) int32 {
 	return number
 }
 
-// place returns the number of the next batch of the current run. If isNew, the caller must store the batch.
-func (s *sharing) place(from source, e *segment.Entry) (number int32, isNew bool) {
+// place returns the number of the next batch of the current run. If the number is new, the caller must store the batch.
+func (s *sharing) place(from source, e *segment.Entry) (number int32) {
 	if !e.Shared {
-		return s.store(e.Length), true
+		return s.store(e.Length)
 	}
 
 	first, ok := s.first[from]
 	if !ok {
 		number = s.store(e.Length)
 		s.first[from] = number
-		return number, true
+		return number
 	}
 
 	last, copies := first, 1
@@ -178,12 +178,12 @@ func (s *sharing) place(from source, e *segment.Entry) (number int32, isNew bool
 	if s.scattered && e.Length < segment.LargeBatch && s.mayCopy(from, copies) {
 		number = s.store(e.Length)
 		s.stored[last].next = number
-		return number, true
+		return number
 	}
 
 	number = s.nthCopy(first, s.preferred)
 	s.stored[number].shared = true
-	return number, false
+	return number
 }
 
 // mayCopy reports whether the current run may add to the copies of a batch.

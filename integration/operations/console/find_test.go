@@ -122,7 +122,7 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 		Headers:       amqp.Table{"traceparent": "00-" + trace + "-00f067aa0ba902b7-01"},
 	})
 
-	between := time.Now().Add(2 * time.Millisecond) // arrival times are in milliseconds
+	between := time.Now().Truncate(time.Second).Add(time.Second) // until is rounded up to a whole second
 	wait.Above(t, "the clock advances", time.Millisecond, func() time.Duration { return time.Since(between) })
 	produce(t, b.DialKafka(t), &kgo.Record{
 		Topic:     "events",
@@ -154,7 +154,8 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 		"since=" + at(started):                             {event, order},
 		"since=" + at(between):                             {event},
 		"until=" + at(between):                             {order},
-		"until=" + at(started):                             nil,
+		"until=" + at(between.Add(-999*time.Millisecond)):  {order},
+		"until=" + at(started.Truncate(time.Second)):       nil,
 	} {
 		found := findAll(t, query, api)
 		if got := found.summary(); !slices.Equal(got, want) {

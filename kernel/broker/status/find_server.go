@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // maxCopyGroups limits the share groups whose states a step reports for one record. The same limit applies separately
@@ -43,7 +44,9 @@ func (d *stepDescriber) offsets() (first, end int64, err error) {
 	}
 
 	if until := d.req.Describe.Until; until != 0 {
-		offset, err := d.partition.AppendedSince(until)
+		// A flush may have raised an append time within its second, and the search must still find that record.
+		const second = log.AppendTimePrecision
+		offset, err := d.partition.AppendedSince((until + second - 1) / second * second)
 		if err != nil {
 			return 0, 0, err
 		}

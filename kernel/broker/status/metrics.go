@@ -67,6 +67,7 @@ var (
 	descDenied = desc("dead_letters_denied_total",
 		"Dead letters kept because the permissions of their queue's declarer leave them without a target.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "data_group")
+	descJoined      = desc("log_joined_batches_total", "Small batches that a flush has joined to an earlier one.", "data_group")
 	descFlushFailed = desc("log_flush_failures_total", "Failed flushes of the write-ahead log to segment files.", "data_group")
 	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "data_group")
 	descScrubbed    = desc("log_scrub_bytes_total", "Segment bytes read by integrity checks.", "data_group")
@@ -203,7 +204,7 @@ func collectStore(ch chan<- prometheus.Metric, name string, m *store.Metrics) {
 	}{
 		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()},
 		{descCheckpoints, m.Checkpoints.Load()}, {descForgotten, m.ProducersForgotten.Load()},
-		{descFlushFailed, m.FlushFailures.Load()}, {descMerges, m.Merges.Load()},
+		{descFlushFailed, m.FlushFailures.Load()}, {descMerges, m.Merges.Load()}, {descJoined, m.JoinedBatches.Load()},
 		{descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
 		{descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
 	} {

@@ -57,6 +57,9 @@ func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, a
 	}
 
 	t.Logf("coverage: %+v", all)
+	if n >= 20 && all.joined == 0 {
+		t.Errorf("got no joined batch in %d histories, want some", n)
+	}
 	return int(n), all
 }
 
@@ -78,7 +81,7 @@ func (s *worldCoverage) add(o *worldCoverage) {
 		{&s.delivered, &o.delivered}, {&s.accepted, &o.accepted}, {&s.late, &o.late},
 		{&s.again, &o.again}, {&s.deadLettered, &o.deadLettered},
 		{&s.bound, &o.bound}, {&s.stored, &o.stored}, {&s.rebased, &o.rebased}, {&s.pulled, &o.pulled}, {&s.merges, &o.merges},
-		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs},
+		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs}, {&s.joined, &o.joined},
 		{&s.turns, &o.turns}, {&s.moves, &o.moves}, {&s.reclaimed, &o.reclaimed},
 		{&s.splits, &o.splits}, {&s.missed, &o.missed}, {&s.interrupted, &o.interrupted},
 		{&s.repeated, &o.repeated}, {&s.fenced, &o.fenced},

@@ -60,6 +60,8 @@ type client interface {
 
 // worldCoverage holds the coverage counters of cluster histories.
 type worldCoverage struct {
+	joined int // batches that flushes have joined
+
 	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers  int
 	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, bound, stored int
 	rebased, pulled, merges, checkpoints, pairs, turns, moves, reclaimed                       int
@@ -398,6 +400,7 @@ func (n *worldNode) crash() {
 }
 
 func (w *world) count(l *worldReplica) {
+	w.seen.joined += int(l.g.metrics.JoinedBatches.Load())
 	w.seen.merges += int(l.g.metrics.Merges.Load())
 	w.seen.checkpoints += int(l.g.metrics.Checkpoints.Load())
 	w.seen.rebased += int(l.g.metrics.Repair.Rebased.Load())

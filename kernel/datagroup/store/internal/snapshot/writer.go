@@ -77,6 +77,7 @@ type Config struct {
 type Metrics struct {
 	Checkpoints    atomic.Uint64
 	FlushFailures  atomic.Uint64
+	JoinedBatches  atomic.Uint64 // see log.Plan.Joined
 	Merges         atomic.Uint64
 	KeyCompactions atomic.Uint64 // completed steps
 	MergedBytes    atomic.Uint64 // written by segment and key compactions
@@ -334,6 +335,7 @@ func (w *Writer) install(p *log.Plan) error {
 	}
 	w.Machine.Lock()
 	defer w.Machine.Unlock()
+	w.Metrics.JoinedBatches.Add(uint64(p.Joined()))
 	return w.Machine.Log().Install(p)
 }
 
