@@ -15,6 +15,10 @@ import (
 // DeleteGroups to the coordinator, which alone knows the members, and applies the client's permissions.
 // Errors: CodeNotFound, CodeAccessRefused, CodePrecondition, CodeUnavailable, CodeUnknown.
 func DeleteGroup(ctx context.Context, c *broker.Conn, name string) error {
+	if len(name) > maxString {
+		return kernel.NewError(kernel.CodeNotFound, "the name of a group has at most %d bytes", maxString)
+	}
+
 	const sizeBytes, correlationBytes = 4, 4
 	req := &kmsg.DeleteGroupsRequest{Groups: []string{name}}
 	frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizeBytes:]

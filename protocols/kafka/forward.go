@@ -89,8 +89,12 @@ func askToCommit(c *conn, req *kmsg.OffsetCommitRequest) ([]kmsg.OffsetCommitRes
 	defer cancel()
 
 	const sizeBytes = 4
-	frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizeBytes:]
-	encoded, err := c.srv.node.groups.Forward(ctx, c.client.Identity(), c.host, frame)
+	frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)
+	if frame == nil { // see maxString
+		frame = kmsg.NewRequestFormatter().AppendRequest(nil, withShortStrings(req), 0)
+	}
+
+	encoded, err := c.srv.node.groups.Forward(ctx, c.client.Identity(), c.host, frame[sizeBytes:])
 	if err != nil {
 		return nil, err
 	}

@@ -76,7 +76,7 @@ func TestRequestsWithoutALoginAreSmall(t *testing.T) {
 	padding := strings.Repeat("x", smallFrame)
 
 	for _, req := range []kmsg.Request{
-		&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: padding},
+		&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: padding[:maxString], ClientSoftwareVersion: padding[:maxString]},
 		&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte(padding)},
 	} {
 		p := dial(t, addr)

@@ -63,9 +63,13 @@ func appendResponse(dst []byte, correlation int32, resp kmsg.Response) []byte {
 	start := len(dst)
 	// ApiVersions response headers never have a tag section (KIP-511).
 	dst = appendHeader(dst, correlation, resp.IsFlexible() && resp.Key() != keyApiVersions)
-	dst = resp.AppendTo(dst)
-	patchSize(dst, start, 0)
-	return dst
+	frame := resp.AppendTo(dst)
+	if frame == nil { // see maxString
+		frame = withShortStrings(resp).AppendTo(dst)
+	}
+
+	patchSize(frame, start, 0)
+	return frame
 }
 
 // answer completes r with an encoded frame and charges it, or postpones r. Only the reader may call it.
