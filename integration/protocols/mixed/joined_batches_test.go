@@ -39,13 +39,19 @@ func singleBody(i int) []byte { return fmt.Appendf(nil, "message-%02d", i) }
 
 func (s singleMessages) publish(queue string) {
 	_, ch := s.DialAMQP(s.t)
+	harness.Must(s.t, ch.Confirm(false))
 	for i := range singleCount {
 		harness.PublishConfirmed(s.t, ch, "", queue, amqp.Publishing{Body: singleBody(i), DeliveryMode: amqp.Persistent})
 	}
 }
 
-// flush restarts the node, because a clean stop writes the log to a segment.
+// flush restarts the node, because a clean stop writes the log to a segment if it has at least 1 MiB.
 func (s singleMessages) flush() {
+	_, ch := s.DialAMQP(s.t)
+	harness.Must(s.t, ch.Confirm(false))
+	harness.Declare(s.t, ch, "padding")
+	harness.PublishConfirmed(s.t, ch, "", "padding", amqp.Publishing{Body: make([]byte, 1<<20)})
+
 	s.Stop()
 	s.Run()
 }
