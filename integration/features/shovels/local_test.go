@@ -67,7 +67,7 @@ func TestShovelCopiesExchangesAndStreamsThroughAQueueOfItsOwn(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	stream, to := c.queue(amqp.Table{"x-queue-type": "stream"}), c.queue(nil)
 	c.publish("", stream, "old")
-	fromStream := a.shovel(object{"src-queue": stream, "dest-queue": to})
+	fromStream := a.shovel(object{"src-queue": stream, "dest-queue": to, "src-consumer-args": fromFirst})
 	c.expect(to, "old")
 
 	fromExchange := a.shovel(object{"src-exchange": "amq.direct", "src-exchange-key": to, "dest-queue": to})

@@ -27,7 +27,7 @@ func TestCopyOfAStreamHasRecordsWhoseExpirationHasPassed(t *testing.T) {
 	wait.Above(t, "the end of the TTL", 2*time.Millisecond, func() time.Duration { return time.Since(published) })
 	for _, until := range []string{"never", "queue-length"} {
 		to := c.queue(streamArguments)
-		a.shovel(object{"src-queue": from, "dest-queue": to, "src-delete-after": until})
+		a.shovel(object{"src-queue": from, "dest-queue": to, "src-delete-after": until, "src-consumer-args": fromFirst})
 		dial(t, shared).expectSequence(to, len(five), amqp.Table{"x-stream-offset": "first"})
 	}
 

@@ -23,12 +23,13 @@ var rabbitMQPrefix = flag.String("rabbitmq", "", "conda environment with RabbitM
 
 // startSource starts a real RabbitMQ if one is given. Otherwise a second node, which has the same
 // management API, stands in for it.
-func startSource(t *testing.T) harness.Addresses {
+func startSource(t *testing.T, plugins ...string) harness.Addresses {
 	if *rabbitMQPrefix == "" {
 		return harness.Start(t).Addresses
 	}
 
-	source := harness.StartRabbitMQ(t, *rabbitMQPrefix)
+	config := harness.RabbitMQConfig{Prefix: *rabbitMQPrefix, Nodes: 1, Management: true, Plugins: plugins}
+	source := harness.StartRabbitMQCluster(t, config).Nodes[0].Addresses
 	awaitRabbitMQ(t, source)
 	return source
 }

@@ -155,9 +155,9 @@ func (s *Service) change(
 		return old, next, err
 	}
 
-	if next != nil && next.Result == nil && !next.Source.Remote() && !next.Stopped {
+	if next != nil && next.Result == nil && !next.Source.Remote() && (!next.Stopped || s.lacksStart(next)) {
 		// The queue must get messages as soon as the call returns. The worker repeats this, and reports a failure.
-		_ = s.declareSource(ctx, next)
+		_ = s.declareSource(ctx, next, old == nil || old.ID != next.ID)
 	}
 	if old != nil && (next == nil || s.SourceQueue(old) != s.SourceQueue(next)) {
 		s.deleteOwnQueue(ctx, old)

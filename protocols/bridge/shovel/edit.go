@@ -40,6 +40,14 @@ func (s *Spec) inherit(old *Spec) {
 	s.Subscriber = old.SubscriberID()
 	s.Cancelled = slices.Clone(old.Cancelled)
 
+	sameArguments := old.Source
+	sameArguments.ConsumerArguments = s.Source.ConsumerArguments
+	keepsGroup := !s.Source.Remote() && sameArguments.Identity() == s.Source.Identity()
+	if keepsGroup && s.Source.Stream && !sameJSON(old.Source.ConsumerArguments, s.Source.ConsumerArguments) {
+		s.Warning = "the shovel keeps its position, because x-stream-offset applies only to a new shovel; " +
+			"delete it and create it again to start elsewhere"
+	}
+
 	if e := &old.Source; e.CollectsRemotely() {
 		s.Cancelled = append(s.Cancelled, e.feed())
 		if !e.sameSession(&s.Source) {

@@ -186,8 +186,9 @@ func (s *Service) authorizeSource(dir *access.Directory, spec *Spec) error {
 	return nil
 }
 
-// declareSource creates what a shovel reads in this cluster, if it is missing.
-func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
+// declareSource creates what a shovel reads in this cluster, if it is missing. isNew says that the shovel has just got
+// this source.
+func (s *Service) declareSource(ctx context.Context, spec *Spec, isNew bool) error {
 	e := &spec.Source
 	c, err := s.client(spec, e.Tenant)
 	if err != nil {
@@ -208,7 +209,15 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 		return topology.NoTopic(e.Topic)
 	}
 
-	_, err = c.DeclareQueue(ctx, topology.QueueSpec{Name: name, Durable: true, Start: kernel.Position{Kind: kernel.AtStart}})
+	start, err := spec.Start()
+	if err != nil {
+		return err
+	}
+	if !isNew && (start.Kind == kernel.AtEnd || start.Kind == kernel.AtLast) {
+		start = lateStart(spec)
+	}
+
+	_, err = c.DeclareQueue(ctx, topology.QueueSpec{Name: name, Durable: true, Start: start})
 	return err
 }
 

@@ -207,6 +207,8 @@ func copyRecord(r *kernel.Record, v *kernel.View) {
 			name = kernel.HeaderUser + name
 		}
 		switch name {
+		case headerMigrated: // the copy is new at its target
+			continue
 		case kernel.HeaderDeath:
 			value = EndCycle(value)
 		case kernel.HeaderExpiresAt:

@@ -330,7 +330,8 @@ func (t *shovelTask) bound(ctx context.Context, source Source) (int64, error) {
 }
 
 func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
-	if err := t.s.declareSource(ctx, t.spec); err != nil {
+	t.s.awaitStart(ctx, t.spec)
+	if err := t.s.declareSource(ctx, t.spec, false); err != nil {
 		return nil, err
 	}
 	if err := t.s.authorizeSource(nil, t.spec); err != nil {
@@ -390,7 +391,7 @@ func (t *shovelTask) Prepare(m *Message) {
 	}
 
 	isFiltered := t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) // the source of a move selects its messages
-	if isFiltered {
+	if isFiltered || t.spec.Source.skips(m) {
 		m.Omit, m.filtered = true, true
 		return
 	}

@@ -60,9 +60,12 @@ type Endpoint struct {
 	// A missing queue or topic is created, with QueueArguments, unless it is Predeclared.
 	Predeclared    bool            `json:"predeclared,omitempty"`
 	QueueArguments json.RawMessage `json:"queue_arguments,omitempty"`
-	// ConsumerArguments are those of a remote AMQP source. Stream says that they have x-stream-offset.
+	// ConsumerArguments are those of an AMQP source. Stream says that they have x-stream-offset, which is the only one
+	// that applies in this cluster.
 	ConsumerArguments json.RawMessage `json:"consumer_arguments,omitempty"`
 	Stream            bool            `json:"stream,omitempty"`
+	// Migrated is set for a stream of this cluster if the shovel was migrated with it.
+	Migrated Migrated `json:"migrated,omitempty"`
 	// Poll reads a remote AMQP queue with basic.get. An auto-delete queue then survives the shovel.
 	Poll bool `json:"poll,omitempty"`
 	// Retained makes an MQTT source in this cluster begin with the retained messages of its filter, as
@@ -121,6 +124,8 @@ type Spec struct {
 
 	// KeepAddress keeps the exchange and routing key of messages for a queue in this cluster.
 	KeepAddress bool `json:"keep_address,omitempty"`
+	// MarkMigrated marks the messages as the history of the target stream; see Migrated.
+	MarkMigrated bool `json:"mark_migrated,omitempty"`
 	// WaitForRoom makes the shovel wait at a full queue in this cluster, instead of making the queue drop its oldest
 	// messages.
 	WaitForRoom bool `json:"wait_for_room,omitempty"`
@@ -154,7 +159,7 @@ type Spec struct {
 	Subscriber string `json:"subscriber,omitempty"`
 	// Cancelled are earlier subscriptions at other brokers, which a remote source must remove.
 	Cancelled []kernel.Feed `json:"cancelled,omitempty"`
-	// Warning says what the latest edit has left behind at another broker.
+	// Warning says what the latest edit has left behind at another broker, or has not changed.
 	Warning string `json:"warning,omitempty"`
 
 	encoded []byte // the catalog value that it was decoded from
@@ -195,7 +200,7 @@ func (s *Spec) Check() error {
 	if s.Name == "" || len(s.Name) > maxName {
 		return kernel.Errorf(kernel.CodeInvalidName, kindShovel, s.Name, "the name of a shovel must have 1 to %d bytes", maxName)
 	}
-	if err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkWebhook(), s.checkOptions()); err != nil {
+	if err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkWebhook(), s.checkOptions(), s.checkStart()); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, kindShovel, s.Name, "%v", err)
 	}
 	return nil
