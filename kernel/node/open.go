@@ -33,6 +33,8 @@ type resources struct {
 	cache   *log.Cache
 	bucket  *tier.Bucket // nil without an object store
 	logUnit int64        // see datadir.LogUnit
+
+	startedAlone bool // see Node.StartedAlone
 }
 
 // openDir opens the replicas. After an error the caller must close them.
@@ -114,6 +116,9 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if err := n.checkClusterListener(); err != nil {
 		return err
 	}
+
+	// No other node can join before attach.
+	n.startedAlone = n.Catalog.Raft().Alone()
 	n.attach(groups)
 	return nil
 }

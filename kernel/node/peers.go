@@ -38,6 +38,20 @@ func (n *Node) ExpectsPeers() bool {
 	return slices.ContainsFunc(c.Join, func(seed string) bool { return seed != c.Advertise && seed != c.Listen })
 }
 
+// Seeds returns the distinct addresses of cluster.join, sorted.
+func (n *Node) Seeds() []string {
+	return slices.Compact(slices.Sorted(slices.Values(n.cfg.Cluster.Join)))
+}
+
+// StartedAlone reports whether the node was its cluster's only member when it opened its data directory. That is also
+// true of a node that creates a cluster, or starts from a restored backup.
+func (n *Node) StartedAlone() bool { return n.startedAlone }
+
+// AdminRecord returns the record of the administrator settings in the node's data directory.
+func (n *Node) AdminRecord() datadir.AdminRecord {
+	return datadir.AdminRecord{FS: n.fs, Dir: n.cfg.DataDir}
+}
+
 // Joined returns a channel that is closed once the node has joined all its Raft groups; see
 // cluster.Manager.JoinComplete.
 func (n *Node) Joined() <-chan struct{} {

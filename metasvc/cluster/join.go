@@ -305,7 +305,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", unreachable(from, err)
 	}
 
-	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{
+	_, err = r.Catalog.Do(ctx, ClearIntendedSize(), catalog.PutNode{Node: catalog.Node{
 		ID:          from.Node,
 		Raft:        from.Raft,
 		Incarnation: from.Incarnation,
@@ -496,17 +496,26 @@ func (v *view) placed() bool {
 
 // Bootstrap guard. A node with an empty data directory and no seeds cannot tell a first
 // start from a lost disk. The members of an existing cluster keep dialing its address, so
-// it listens for them before it bootstraps.
+// it listens for them before it bootstraps. They dial the address of a removed node only if it is
+// one of their seeds. That covers a cluster which has grown from one node, whose list of seeds
+// still names only itself.
 
 // bootstrapGuardTime is how long the node listens. Members dial every heartbeatInterval,
 // and leaders more often.
 const bootstrapGuardTime = 3 * heartbeatInterval / 2
 
-// noteForeignHello records a hello that is addressed to this node ID from a cluster that
-// this node does not belong to.
+// onlySeedGuardTime replaces bootstrapGuardTime for a node that is its own only seed. It exceeds the longest
+// time in which watchSeed sends no packet to a machine that is down.
+const onlySeedGuardTime = 5 * time.Second
+
+// noteForeignHello records a hello from a cluster that this node does not belong to. The hello must be
+// addressed to this node ID or, if the node has no cluster yet, to a seed.
 func (mgr *Manager) noteForeignHello(h transport.Hello) {
 	self := mgr.Self()
-	if h.From.Cluster == "" || h.From.Cluster == self.Cluster || (h.To != self.Node && !strings.HasPrefix(h.To, self.Node+"-")) {
+	isForeign := h.From.Cluster != "" && h.From.Cluster != self.Cluster
+	namesThisNode := h.To == self.Node || strings.HasPrefix(h.To, self.Node+"-")
+	findsEmptySeed := h.To == "" && self.Cluster == ""
+	if !isForeign || (!namesThisNode && !findsEmptySeed) {
 		return
 	}
 
@@ -529,13 +538,18 @@ func (mgr *Manager) noteForeignHello(h transport.Hello) {
 // during an earlier start, or ErrBootstrap if there are none. The addresses are persisted
 // because members stop dialing once the node is removed.
 func (mgr *Manager) awaitExistingCluster(ctx context.Context) (addresses []string, err error) {
+	guardTime := bootstrapGuardTime
+	if len(mgr.cfg.Seeds) > 0 {
+		guardTime = onlySeedGuardTime
+	}
+
 	if len(mgr.peerCache.list()) == 0 {
 		select {
 		case p := <-mgr.contacted:
 			mgr.log.Warn().Str("peer", p.Node).Str("address", p.Address).
-				Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
+				Msg("an existing cluster has a member or a seed at this address; joining it instead of bootstrapping")
 			err = mgr.peerCache.meet(p)
-		case <-time.After(bootstrapGuardTime):
+		case <-time.After(guardTime):
 			err = ErrBootstrap
 		case <-ctx.Done():
 			err = fmt.Errorf("cluster: join: %w", ctx.Err())

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -27,24 +28,37 @@ var seedTask = background.Task{
 // each cluster has a quorum of its own members, and contacts no other node.
 func (mgr *Manager) checkSeeds() {
 	seeds, _ := mgr.seeds()
-	for len(seeds) > 0 {
-		members := mgr.Members()
-		for _, seed := range seeds {
-			var separate error
-			if !slices.ContainsFunc(members, func(m Member) bool { return m.Address == seed && m.Reachable }) {
-				separate = mgr.checkSeed(seed)
-			}
-			mgr.cfg.Tasks.Reporter(mgr.ctx, background.Object{Type: "seed", Name: seed}).Report(seedTask, separate)
-		}
+	var watchers sync.WaitGroup
+	for _, seed := range seeds {
+		watchers.Go(func() { mgr.watchSeed(seed) })
+	}
+	watchers.Wait()
+}
 
-		if !kernel.Sleep(mgr.ctx, seedCheckInterval) {
+// watchSeed checks one seed until the Manager closes. A seed that does not answer is dialed more often, because a node
+// that starts there with an empty data directory must learn of this cluster within onlySeedGuardTime.
+func (mgr *Manager) watchSeed(seed string) {
+	for {
+		var separate error
+		isMember := slices.ContainsFunc(mgr.Members(), func(m Member) bool { return m.Address == seed && m.Reachable })
+		pause := heartbeatInterval
+		if !isMember {
+			var answered bool
+			answered, separate = mgr.checkSeed(seed)
+			if answered {
+				pause = seedCheckInterval
+			}
+		}
+		mgr.cfg.Tasks.Reporter(mgr.ctx, background.Object{Type: "seed", Name: seed}).Report(seedTask, separate)
+
+		if !kernel.Sleep(mgr.ctx, pause) {
 			return
 		}
 	}
 }
 
-// checkSeed returns an error only if a node of another cluster answers at an address.
-func (mgr *Manager) checkSeed(address string) error {
+// checkSeed reports whether a node answers at an address. It returns an error only if that node is of another cluster.
+func (mgr *Manager) checkSeed(address string) (answered bool, separate error) {
 	ctx, cancel := context.WithTimeout(mgr.ctx, seedCheckInterval)
 	defer cancel()
 
@@ -55,9 +69,9 @@ func (mgr *Manager) checkSeed(address string) error {
 
 	// A refusal counts only after the peer's certificate was verified, unlike the identity in its answer.
 	if refusal, ok := errors.AsType[*Refusal](err); !ok || refusal.Code != transport.CodeCluster {
-		return nil
+		return who.Node != "", nil
 	}
 	self := mgr.Self()
-	return fmt.Errorf("node %s at %s, which cluster.join names, belongs to cluster %s, but node %s belongs to cluster %s",
+	return true, fmt.Errorf("node %s at %s, which cluster.join names, belongs to cluster %s, but node %s belongs to cluster %s",
 		who.Node, address, who.Cluster, self.Node, self.Cluster)
 }

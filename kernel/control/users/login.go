@@ -208,6 +208,19 @@ func refusedLogin(user string) error {
 		"wrong user name or password, or the user may not connect from this address")
 }
 
+// IsUnknownUser reports whether a login, which may have the form "tenant:user", names no user. A user without a
+// password is known, and so is any name of an external identity. The error is CodeUnavailable if the node's users may be
+// out of date.
+func (m *Manager) IsUnknownUser(ctx context.Context, login string) (bool, error) {
+	if err := m.awaitLease(ctx); err != nil {
+		return false, err
+	}
+
+	_, user := m.splitLogin(login)
+	_, known := m.Directory().User(user)
+	return !known && !kernel.IsExternal(login), nil
+}
+
 // Anonymous admits a connection without credentials, if the settings allow
 // that from remote; else CodeAccessRefused.
 func (m *Manager) Anonymous(tenant string, remote net.Addr) (kernel.Identity, error) {

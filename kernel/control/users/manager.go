@@ -127,6 +127,8 @@ type Admin struct {
 	Password, PasswordHash string
 	// Imported says that the definitions file has an administrator, so guest is not created.
 	Imported bool
+	// KeepPassword leaves the password of an existing user as it is. A difference is logged.
+	KeepPassword bool
 }
 
 // Directory returns an immutable snapshot of users and permissions.
@@ -136,7 +138,7 @@ func (m *Manager) Directory() *access.Directory { return m.cfg.View.Directory() 
 // administrator. Call it at startup until it succeeds.
 func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 	var u *kernel.User
-	var guestDisabled bool
+	var guestDisabled, passwordDiffers bool
 	if admin.User != "" {
 		m.admin.Store(&admin)
 	}
@@ -146,7 +148,10 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 		if first {
 			tx.Add(catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant, Description: "Default virtual host"}})
 		}
-		if u, err = firstUser(tx.State, admin, first); err != nil {
+
+		var applied Admin
+		applied, passwordDiffers = admin.applicable(tx.State)
+		if u, err = firstUser(tx.State, applied, first); err != nil {
 			return err
 		}
 
@@ -176,6 +181,10 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 			Name:    u.Name,
 			Details: map[string]any{"tags": u.Tags},
 		})
+	}
+	if passwordDiffers {
+		m.cfg.Log.Warn().Str("user", admin.User).Msg("did not apply " + admin.passwordSetting() + ", which differs from the cluster's password; " +
+			"set it to the current password, or to a new one to reset the password, and restart the node")
 	}
 	if guestDisabled {
 		m.cfg.Audit.Write(audit.Entry{Action: "user.disable", By: audit.Configuration, Name: auth.DefaultUser})
