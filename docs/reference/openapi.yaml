@@ -428,6 +428,14 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/GroupRecovery'}}}
         default: {$ref: '#/components/responses/Error'}
+  /api/cluster/intended-size:
+    put:
+      operationId: putClusterIntendedSize
+      tags: [Cluster]
+      summary: Record how many nodes the cluster is meant to have
+      description: Needs the tag administrator. Refuses unknown input.
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/IntendedSize'}}}}
+      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/cluster/isolate:
     post:
       operationId: postClusterIsolate
@@ -5548,6 +5556,12 @@ components:
           description: unknown fields, and where the cluster will differ from the file
           items: {$ref: '#/components/schemas/ImportProblem'}
           x-omitempty: true
+    IntendedSize:
+      type: object
+      properties:
+        size:
+          type: integer
+          description: applies until a node joins or a backup is restored
     Isolation: {type: object, properties: {data_group: {type: integer, maximum: 4294967295, minimum: 0}}}
     KafkaGroup:
       type: object

@@ -93,6 +93,15 @@ func clusterConfigure(c *caller, req *api.PutClusterSettingsRequest) (api.NoCont
 	return api.NoContent{}, nil
 }
 
+func clusterSetIntendedSize(c *caller, req *api.PutIntendedSizeRequest) (api.NoContent, error) {
+	if req.Body.Size < 1 {
+		return api.NoContent{}, rest.BadRequest(`expected a body such as {"size": 3}, with a size above 0`)
+	}
+
+	c.Audit(fields{"size": req.Body.Size})
+	return api.NoContent{}, c.s.broker.SetIntendedSize(c.ctx, req.Body.Size)
+}
+
 func newRemovalInfo(r *kernel.NodeRemoval) *api.Removal {
 	if r == nil {
 		return nil

@@ -111,6 +111,7 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.Handle(r, api.RecoverGroup, inCluster(clusterRecover))
 	rest.Handle(r, api.GetClusterSettings, inCluster(clusterSettings))
 	rest.Handle(r, api.PutClusterSettings, inCluster(clusterConfigure))
+	rest.Handle(r, api.PutIntendedSize, inCluster(clusterSetIntendedSize))
 
 	// Balancing.
 	rest.Handle(r, api.Isolate, inCluster(clusterIsolate))

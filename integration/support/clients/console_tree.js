@@ -93,6 +93,7 @@ async function problemsAndRoles(page) {
 
   await openPage(page, "Overview");
   await page.getByText("No problems").waitFor();
+  await page.getByText(/(\d) of \1 nodes? up/).waitFor();
   await api("POST", "exchanges/%2F/amq.direct/publish", { routing_key: "misspelt", payload: "", payload_encoding: "string", properties: {} });
   await api("PUT", "exchanges/%2F/amq.fanout/log", { user: "viewer" });
   await page.getByText("The log of exchange 'amq.fanout' omits all messages").waitFor();

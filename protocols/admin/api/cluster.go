@@ -97,6 +97,14 @@ var (
 		Needs:   NeedsOpenNode,
 	})
 
+	PutIntendedSize = declare[PutIntendedSizeRequest, NoContent](sectionCluster, Declaration{
+		Route:   "PUT /api/cluster/intended-size",
+		Summary: "Record how many nodes the cluster is meant to have",
+		Role:    RoleNodeAdministrator,
+		Audit:   AuditChange,
+		Needs:   NeedsOpenNode,
+	})
+
 	GetClusterSettings = declare[NoParameters, map[string]string](sectionCluster, Declaration{
 		Route:   "GET /api/cluster/settings",
 		Summary: "Get the settings of the cluster",
@@ -158,6 +166,16 @@ type GroupRecovery struct {
 // PutClusterSettingsRequest changes the settings that its body names.
 type PutClusterSettingsRequest struct {
 	Body map[string]any
+}
+
+// PutIntendedSizeRequest records the size to which a cluster was shrunk.
+type PutIntendedSizeRequest struct {
+	Body IntendedSize
+}
+
+// IntendedSize is the body of a PutIntendedSizeRequest.
+type IntendedSize struct {
+	Size int `json:"size"` // applies until a node joins or a backup is restored
 }
 
 // Checksums holds the checksums of a node's replicas.

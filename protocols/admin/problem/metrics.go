@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 const (
@@ -37,6 +39,10 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	}
 	counts := map[series]int{}
 	for _, p := range list {
+		// Port scanners send plain text to every public port, which must not raise an alert.
+		if p.Kind == Refusals && p.Name == refusalName(kernel.RefusedConnection, RefusalNoTLS) {
+			continue
+		}
 		counts[series{p.Kind, p.Severity}]++
 	}
 	for _, kind := range kinds {

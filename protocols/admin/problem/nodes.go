@@ -42,6 +42,7 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 	}
 	return slices.Concat(
 		list, missingNodes(&cluster, nodes), missingQuorums(&cluster), missingReplicas(&cluster, nodes), wrongClocks(&cluster),
+		s.ofSize(&cluster), sharedAddresses(&cluster),
 		slowDisks(&cluster), criticalZones(&cluster), s.ofDiscards(nodes), s.ofRefusals(nodes), s.ofBacklogs(ctx, nodes),
 	)
 }

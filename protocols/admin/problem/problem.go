@@ -56,11 +56,14 @@ const (
 	MissingNode    Kind = "missing_node"
 	NoQuorum       Kind = "no_quorum"
 	MissingReplica Kind = "missing_replica"
+	FewNodes       Kind = "few_nodes"
 	CriticalZone   Kind = "critical_zone"
 	SlowDisk       Kind = "slow_disk"
 	Clock          Kind = "clock"
 	Certificate    Kind = "certificate"
 	Loopback       Kind = "loopback_address"
+	SharedAddress  Kind = "shared_address"
+	AnonymousUser  Kind = "anonymous_user"
 	LostRecords    Kind = "lost_records"
 	Policy         Kind = "policy"
 	Binding        Kind = "binding"
@@ -83,8 +86,8 @@ const (
 
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
-	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles,
-	Loopback, DefinitionsFile,
+	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, FewNodes, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles,
+	Loopback, SharedAddress, AnonymousUser, DefinitionsFile,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
 	KeptHistory, FullQueue, Discards, Refusals, OvertakenGroup, UnusedGroups, Policy, Unchecked,
 }
@@ -215,7 +218,7 @@ func (s *Service) run(v *survey) {
 	defer cancel()
 
 	checks := []func(context.Context) []Problem{
-		s.ofDefinitions,
+		s.ofDefinitions, s.ofAnonymousUser,
 		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
 		s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 		s.ofPolicies, s.ofAttempts,

@@ -16,6 +16,9 @@ import (
 // instead of a warning. A failover or a restart takes less time.
 const outageTime = 15 * time.Second
 
+// RefusalNoTLS is the reason for refusing a client that speaks its protocol without TLS at a TLS listener.
+const RefusalNoTLS kernel.RefusalReason = "no_tls"
+
 // refusalTexts holds the end of the title and the advice for each reason.
 var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 	kernel.RefusalDenied:    {"are denied", "Correct the client's credentials or what it asks for, or grant the permission."},
@@ -30,6 +33,8 @@ var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 		"Create the topic, or correct its name in the client."},
 	clientevent.RefusalProtocolError: {"are closed for protocol errors",
 		"Correct what the client sends. The client events list each such client."},
+	RefusalNoTLS: {"without TLS are refused at a TLS port",
+		"Turn TLS on in the client. If the address is none of your clients, it may be a port scanner."},
 	kernel.RefusalOther: {"are refused", "Correct the client, or create what it uses."},
 }
 

@@ -109,6 +109,8 @@ export function Overview() {
   const [range, setRange] = useState("300");
   const monitor = hasRole("monitoring");
   const o = result.data;
+  const nodes = useApi(monitor ? "nodes?columns=name,running" : null, 10000).data;
+  const nodesUp = nodes ? ` · ${nodes.filter((n) => n.running).length} of ${plural(nodes.length, "node")} up` : "";
   const mayBeUnused = monitor && o?.object_totals.queues === 0 && o.object_totals.connections === 0;
   const topics = useApi(mayBeUnused ? "topics?page=1&page_size=1&columns=name" : null);
   const isUnused = mayBeUnused && !topics.error && !topics.data?.total_count;
@@ -116,7 +118,7 @@ export function Overview() {
     ? html`<${BrokerCharts} seconds=${Number(range)} />`
     : html`<${OwnCharts} overview=${o} seconds=${Number(range)} />`;
   return html`
-    <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}`}
+    <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}${nodesUp}`}
       actions=${!isUnused && html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
       <${Problems} />
       <${Loaded} result=${result}>${({ message_stats: stats, queue_totals: depth, object_totals: objects }) => html`
