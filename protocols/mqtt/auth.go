@@ -30,6 +30,15 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest, clientID str
 		return err
 	}
 
+	hasOnlyPassword := given && req.AuthMethod == "" && len(listener.PeerChains(c.net)) == 0
+	if hasOnlyPassword && c.server.ignoresLogin != nil {
+		ignored, err := c.server.ignoresLogin(ctx, req.User)
+		if err != nil {
+			return err
+		}
+		given = !ignored
+	}
+
 	switch {
 	case isTokenMethod(req.AuthMethod):
 		err = c.loginWithToken(req)

@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
-// Admin is an administrator account that is created or reset at each start.
+// Admin is an administrator account that the node creates if it is missing.
 type Admin struct {
-	User         string `key:"user" about:"''name'' of an administrator that is created or reset at each start; replaces guest if set on the first start; guest itself can then log in from any address"`
+	User         string `key:"user" about:"''name'' of an administrator that is created if it is missing; a single node resets its password at each start, and a node with peers when the setting has changed; replaces guest if set on the first start; guest itself can then log in from any address"`
 	Password     string `key:"password" secret:"yes" about:"''password'' of admin.user; alternative to admin.password_hash"`
 	PasswordFile string `key:"password_file" about:"''file'' whose first line is admin.password"`
 	PasswordHash string `key:"password_hash" secret:"yes" about:"password ''hash'' of admin.user, from trivium hash-password"`
@@ -66,6 +66,7 @@ func (c *Config) Settings() *broker.Settings {
 
 func (c *Config) checkAccess(p *problems) {
 	c.checkAuthHTTP(p)
+	c.checkUnknownUsers(p)
 	a := &c.Admin
 	switch {
 	case a.Password != "" && a.PasswordHash != "":
@@ -94,5 +95,21 @@ func (c *Config) checkAccess(p *problems) {
 
 	if c.Access.AnonymousUser != "" && !c.Access.Anonymous {
 		p.add("access.anonymous_user", "has no effect without access.anonymous")
+	}
+}
+
+// checkUnknownUsers refuses to admit unknown names as guest, or if only another service can tell which names exist.
+func (c *Config) checkUnknownUsers(p *problems) {
+	const setting = "mqtt.unknown_users"
+	switch {
+	case !c.MQTT.AdmitsUnknownUsers():
+	case c.Access.AnonymousUser == "":
+		p.add(setting, "anonymous needs access.anonymous_user")
+	case c.Access.AnonymousUser == auth.DefaultUser:
+		p.add(setting, "anonymous needs another access.anonymous_user than guest")
+	case len(c.Issuers()) > 0:
+		p.add(setting, "anonymous cannot be combined with tokens (oidc.issuer), whose users the node does not know")
+	case c.AuthHTTP.UserPath != "":
+		p.add(setting, "anonymous cannot be combined with a login service (auth_http.user_path), whose users the node does not know")
 	}
 }

@@ -71,7 +71,7 @@ func (c *Config) listenerConditions() []condition {
 		ofAMQP = "proxy_protocol max_connections product heartbeat frame_max channel_max blocked_buffer"
 		ofMQTT = "proxy_protocol max_connections client_id close_on_denial max_in_flight max_in_flight_v3 max_keep_alive " +
 			"allow_duplicate_messages receive_maximum topic_aliases subscriber_buffer max_connect_packet max_client_id " +
-			"default_tenant max_user_properties write_timeout"
+			"default_tenant unknown_users max_user_properties write_timeout"
 		aboveTotal = "above connections.max"
 	)
 	fits := func(limit int) bool { return c.Connections.Max == 0 || limit <= c.Connections.Max }

@@ -87,8 +87,8 @@ func (f *Flags) Register(to *pflag.FlagSet) {
 	}
 }
 
-// path returns the configuration file from --config or TRIVIUM_CONFIG, or "" if there is none.
-func (f *Flags) path(environ []string) string {
+// Path returns the configuration file from --config or TRIVIUM_CONFIG, or "" if there is none.
+func (f *Flags) Path(environ []string) string {
 	if f.file != "" {
 		return f.file
 	}
@@ -135,11 +135,12 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 	l.flags = f
 	l.environ = environ
 	p := &problems{loaded: l}
-	if file := f.path(environ); file != "" {
+	if file := f.Path(environ); file != "" {
 		l.loadFile(file, p)
 	}
 
 	l.loadEnv(environ, p)
+	l.warnOfForeignVariables(environ, p)
 	for _, g := range f.set {
 		s := l.byName[g.name]
 		if err := s.set(g.text, FromFlag, "--"+s.Flag); err != nil {

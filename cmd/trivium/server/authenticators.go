@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -34,4 +35,12 @@ func checkChain(chain []auth.Link) error {
 		seen[l.Name] = true
 	}
 	return nil
+}
+
+// ignoredMQTTLogins returns the mqtt.Config.IgnoresLogin for the setting mqtt.unknown_users.
+func (p *process) ignoredMQTTLogins() func(context.Context, string) (bool, error) {
+	if !p.config.MQTT.AdmitsUnknownUsers() {
+		return nil
+	}
+	return p.broker.IsUnknownUser
 }

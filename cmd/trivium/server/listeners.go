@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/problem"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -177,7 +178,10 @@ func (b *binder) recordRefusal(socket config.Socket, err error) {
 	configured := c.Connections.Max > 0 || limits[socket.Protocol] > 0
 
 	reason, advice := kernel.RefusalOther, ""
+	header, isBadRecord := errors.AsType[tls.RecordHeaderError](err)
 	switch {
+	case isBadRecord && header.Conn != nil: // Conn is set only if the first bytes are not TLS
+		reason = problem.RefusalNoTLS
 	case errors.Is(err, listener.ErrNoHandshake):
 		return
 	case errors.Is(err, listener.ErrDisplaced):

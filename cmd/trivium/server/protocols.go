@@ -76,6 +76,7 @@ func (p *process) openMQTT(log zerolog.Logger) protocolServer {
 		Broker:           p.broker,
 		Logger:           log,
 		CertificateFirst: c.MQTT.CertificateFirst,
+		IgnoresLogin:     p.ignoredMQTTLogins(),
 		DefaultTenant:    c.MQTT.DefaultTenant,
 		ClientIDs:        mqtt.ClientIDRule(c.MQTT.ClientID),
 		CloseOnDenial:    c.MQTT.CloseOnDenial,
