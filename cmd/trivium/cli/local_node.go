@@ -5,21 +5,76 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
+	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
 // localNode is the configuration that `trivium serve` would have in this environment. It supplies
 // defaults, so that commands in a node's container need no flags.
-type localNode struct{ config *config.Config }
+type localNode struct {
+	config  *config.Config
+	hasFile bool   // the configuration is from a file
+	advice  string // what to do about a file of the package that this user may not read, or empty
+}
+
+// The Linux packages keep a node's configuration in these files of packagedDir.
+const (
+	packagedDir         = "/etc/trivium"
+	configFileName      = "trivium.yaml"
+	environmentFileName = "environment"
+)
 
 // loadLocalNode reads the file that flags or TRIVIUM_CONFIG name, and the variables. Invalid
 // settings keep their defaults; `trivium config check` reports them.
 func loadLocalNode(flags *config.Flags) localNode {
 	loaded, _ := config.Load(flags, os.Environ())
-	return localNode{&loaded.Config}
+	return localNode{config: &loaded.Config, hasFile: flags.Path(os.Environ()) != ""}
+}
+
+// findLocalNode is loadLocalNode for a command that was given no address. If no file is named, it reads those that the
+// package's service has in dir.
+func findLocalNode(flags *config.Flags, dir string) localNode {
+	local := loadLocalNode(flags)
+	if local.hasFile {
+		return local
+	}
+
+	file := filepath.Join(dir, configFileName)
+	if _, err := os.ReadFile(file); err != nil {
+		if errors.Is(err, fs.ErrPermission) {
+			local.advice = "this user may not read " + file + ", which describes the local node; use sudo, a profile or --url"
+		}
+		return local
+	}
+
+	environ := slices.Concat([]string{"TRIVIUM_CONFIG=" + file}, readVariables(filepath.Join(dir, environmentFileName)), os.Environ())
+	loaded, _ := config.Load(flags, environ)
+	return localNode{config: &loaded.Config, hasFile: true}
+}
+
+// readVariables returns the one-line assignments of a systemd EnvironmentFile as NAME=VALUE, or none if it cannot be read.
+func readVariables(file string) (environ []string) {
+	text, _ := os.ReadFile(file)
+	for line := range strings.Lines(string(text)) {
+		name, value, ok := strings.Cut(strings.TrimSpace(line), "=")
+		if !ok || strings.HasPrefix(name, "#") {
+			continue
+		}
+
+		isQuoted := len(value) >= 2 && (value[0] == '"' || value[0] == '\'') && value[len(value)-1] == value[0]
+		if isQuoted {
+			value = value[1 : len(value)-1]
+		}
+		environ = append(environ, name+"="+value)
+	}
+	return environ
 }
 
 // url returns the URL of the node's HTTP listener, else of its HTTPS listener, or "" if both are off.

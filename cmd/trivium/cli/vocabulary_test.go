@@ -30,7 +30,7 @@ var commonVerbs = map[string][]string{
 var actions = map[string]string{
 	"backup":         "status verify",
 	"cluster":        "certs drain finalize force-quorum isolate move rebalance settings shrink status version",
-	"config":         "check show",
+	"config":         "check init show",
 	"connection":     "close events",
 	"debug":          "bundle",
 	"definitions":    "apply diff export import",

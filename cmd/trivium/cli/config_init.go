@@ -1,0 +1,167 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// These ports are also in config_init.yaml.tmpl.
+const (
+	clusterPort = 7420
+	httpsPort   = 15671
+)
+
+func configInitCommand() *cobra.Command {
+	var out string
+	cmd := &cobra.Command{
+		Use:   "init --out DIR NODE=HOST[,HOST...]...",
+		Short: "Create a secure configuration for one node or a cluster",
+		Long: "Write a folder for each node, to be copied to /etc/trivium. It has a configuration in which every listener\n" +
+			"uses TLS and every client must log in, the certificates, and the administrator's password. NODE is a node ID.\n" +
+			"The first HOST is the name or IP address at which clients and other nodes reach the node. Further ones, such as\n" +
+			"that of a load balancer, are only added to its certificate.\n" +
+			"\n" +
+			"The command works offline, and overwrites nothing. To add nodes later, run it with the same DIR.",
+		Example: "  trivium config init --out prod 1=mq1.example.com 2=mq2.example.com 3=mq3.example.com\n" +
+			"  trivium config init --out prod 4=10.0.0.4",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 || out == "" {
+				return wrongArguments(cmd)
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			nodes, err := parsePlannedNodes(args)
+			if err != nil {
+				return err
+			}
+			dir, err := readConfigDir(out)
+			if err != nil {
+				return err
+			}
+			if err := dir.add(nodes); err != nil {
+				return err
+			}
+
+			printNextCommands(cmd.OutOrStdout(), dir, nodes)
+			return nil
+		},
+	}
+
+	cmd.Flags().StringVar(&out, "out", "", "`directory` for the CA, the password and the folders of the nodes")
+	return cmd
+}
+
+// plannedNode is a node whose folder is to be written. The template of trivium.yaml uses its exported names.
+type plannedNode struct {
+	ID    string
+	Join  joinList // set by configDir.add
+	hosts []string // the names in its certificate; it advertises the first
+}
+
+// Address returns the address at which others reach a port of the node.
+func (n *plannedNode) Address(port int) string {
+	return net.JoinHostPort(n.hosts[0], strconv.Itoa(port))
+}
+
+// Listen returns the listen address for a port. It covers all interfaces, because the advertised address may be
+// translated. A node with a loopback address keeps to that.
+func (n *plannedNode) Listen(port int) string {
+	switch host := n.hosts[0]; {
+	case isLoopback(host):
+		return n.Address(port)
+	case strings.Contains(host, ":"):
+		return fmt.Sprintf("[::]:%d", port)
+	}
+	return fmt.Sprintf("0.0.0.0:%d", port)
+}
+
+var hostName = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,62}(\.[a-z0-9][a-z0-9_-]{0,62})*$`)
+
+// parsePlannedNodes parses arguments of the form NODE=HOST[,HOST...].
+func parsePlannedNodes(args []string) (nodes []*plannedNode, err error) {
+	for _, arg := range args {
+		id, hosts, err := parseNodeHosts(strings.ToLower(arg))
+		if err != nil {
+			return nil, err
+		}
+		if len(hosts) == 0 {
+			return nil, usage("%q names no host; write it like %s=mq%[2]s.example.com", arg, id)
+		}
+
+		for i, host := range hosts {
+			switch ip := net.ParseIP(strings.Trim(host, "[]")); {
+			case ip.IsUnspecified(), ip == nil && !hostName.MatchString(host):
+				return nil, usage("%q is not the name or IP address of a machine, without a port", host)
+			case ip != nil:
+				hosts[i] = ip.String()
+			}
+		}
+
+		for _, other := range nodes {
+			if other.ID == id {
+				return nil, usage("node %s is listed twice", id)
+			}
+			if other.hosts[0] == hosts[0] {
+				return nil, usage("the nodes %s and %s are both at %s; each needs its own address", other.ID, id, hosts[0])
+			}
+		}
+		nodes = append(nodes, &plannedNode{ID: id, hosts: hosts})
+	}
+	return nodes, nil
+}
+
+// printNextCommands says how to install the folders of the added nodes, and how to reach the cluster.
+func printNextCommands(w io.Writer, dir *configDir, added []*plannedNode) {
+	fmt.Fprintf(w, "Keep %s safe and off the nodes. You need its %s to add nodes and to renew certificates.\n", cell(dir.path), caKeyFileName)
+
+	var hosts []string
+	for _, n := range dir.earlier {
+		if host, _, err := net.SplitHostPort(n.Cluster.Advertise); err == nil {
+			hosts = append(hosts, host)
+		}
+	}
+	for _, n := range added {
+		hosts = append(hosts, n.hosts[0])
+		fmt.Fprintf(w, "\nCopy the folder %s to %s, install the package there, and run:\n", cell(dir.folder(n)), n.hosts[0])
+		fmt.Fprintf(w, "  sudo install -o trivium -g trivium -m 600 %s/* %s\n", filepath.Base(dir.folder(n)), packagedDir)
+		fmt.Fprintln(w, "  sudo systemctl enable --now --no-block trivium")
+	}
+
+	for _, n := range dir.earlier {
+		if len(n.Cluster.Join) < min(len(dir.join), enoughSeeds) {
+			fmt.Fprintf(w, "\nSo that it finds its cluster after the loss of a disk, set this in %s and on that node:\n", cell(n.file))
+			fmt.Fprintf(w, "  join: %s\n", dir.join)
+		}
+	}
+
+	var urls []string
+	for _, host := range hosts {
+		if u := "https://" + net.JoinHostPort(host, strconv.Itoa(httpsPort)); !slices.Contains(urls, u) {
+			urls = append(urls, u)
+		}
+	}
+	name := quoteWord(dir.profileName())
+	fmt.Fprintln(w, "\nThen run on this machine:")
+	fmt.Fprintf(w, "  trivium profile set %s --url %s --ca-file %s --user admin --password-file %s\n",
+		name, quoteWord(strings.Join(urls, ",")), quoteWord(dir.file(caFileName)), quoteWord(dir.file(passwordFileName)))
+	fmt.Fprintf(w, "  trivium profile use %s\n  trivium status\n", name)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:,-]+$`)
+
+// quoteWord quotes text for a POSIX shell, if that is necessary.
+func quoteWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
