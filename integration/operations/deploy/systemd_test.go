@@ -24,12 +24,17 @@ var (
 	}
 )
 
-// installPackage installs the package until the test ends, and checks that the broker runs at once.
+// installPackage installs the package until the test ends, checks that the service waits for the operator, and starts it.
 func installPackage(t *testing.T, p packageCommands) {
 	t.Helper()
 	needSandbox(t)
-	cleanUp(t, "journalctl --unit trivium --lines 40", p.purge+"; userdel trivium; rm -r /var/lib/trivium; rm -rf /etc/trivium")
-	sh(t, "%s; trivium health", p.install)
+	cleanUp(t, "journalctl --unit trivium --lines 40", p.purge+"; systemctl reset-failed; userdel trivium; rm -r /var/lib/trivium; rm -rf /etc/trivium")
+
+	const start = "systemctl enable --now trivium"
+	wantOutput(t, start, "%s", p.install)
+	wantFailure(t, "inactive", "systemctl is-active trivium")
+	wantFailure(t, "disabled", "systemctl is-enabled trivium")
+	sh(t, "test ! -e /var/lib/trivium/node.json; %s; trivium health", start)
 }
 
 func TestSystemdPackageLifecycle(t *testing.T) {
@@ -54,7 +59,11 @@ func TestSystemdPackageLifecycle(t *testing.T) {
 
 			sh(t, "systemctl start trivium; %s", p.remove)
 			wantFailure(t, "inactive", "systemctl is-active trivium")
-			sh(t, "%s; systemctl is-enabled trivium; trivium health", p.install)
+			sh(t, "%s", p.install)
+			if p == rpm { // it keeps nothing of a removed package, so this is a first installation
+				sh(t, "systemctl enable --now trivium")
+			}
+			sh(t, "systemctl is-enabled trivium; trivium health")
 			wantOutput(t, "hello", "trivium sub kept --count 1")
 		})
 	}
@@ -65,6 +74,7 @@ func TestSystemdReportsTheResultOfARestart(t *testing.T) {
 	sh(t, "printf 'TRIVIUM_ADMIN_USER=%s\nTRIVIUM_ADMIN_PASSWORD=%s\n' >/etc/trivium/environment",
 		harness.ClusterUser, harness.ClusterPassword)
 	sh(t, "systemctl restart trivium")
+	sh(t, "trivium queue list") // logs in with those variables
 	local := standardPorts("127.0.0.1")
 	storeBacklog(t, local, "restart")
 	sh(t, "systemctl restart trivium")

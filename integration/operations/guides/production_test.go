@@ -16,7 +16,7 @@ import (
 )
 
 // installPackage does what the package does, and defines a systemctl that runs the command of its unit. As with systemd,
-// starting a service that runs has no effect. Only the first start, with the packaged settings, needs flags.
+// starting a service that runs has no effect.
 const installPackage = `
 umask 022
 mkdir -p /etc/trivium /var/lib/trivium /usr/share/trivium
@@ -33,16 +33,15 @@ systemctl() {
 	[[ $1 != stop && ! $pid ]] || return 0
 
 	: > ~/service.log
-	$AS_SERVICE EXEC_START $flags 2>> ~/service.log &
+	$AS_SERVICE EXEC_START 2>> ~/service.log &
 	pid=$!
 	until grep -q 'Server startup complete' ~/service.log; do kill -0 $pid; sleep 0.1; done
 }
-flags="--data /var/lib/trivium --amqp $SPARE_ADDRESS --mqtt off --kafka off --http off" systemctl start trivium
 `
 
 // awaitScrapes waits until both jobs of the guide's Prometheus file have scraped the node.
 const awaitScrapes = `
-cd /etc/trivium/monitoring
+cd ~/prod/monitoring
 sed -i s/15s/2s/ prometheus.yml
 prometheus --config.file=prometheus.yml --web.listen-address=$SPARE_ADDRESS 2> ~/prometheus.log &
 until promtool query instant http://$SPARE_ADDRESS 'sum(up)' | grep '=> 2 '; do kill -0 $!; sleep 1; done
@@ -69,12 +68,12 @@ func TestProductionGuideWorksAsTheServicesUser(t *testing.T) {
 		"chown trivium", "chown " + user,
 		"chown -R trivium", "chown -R " + user,
 		"broker.example.com", "localhost",
-		"0.0.0.0", "127.0.0.1",
+		"-o trivium -g trivium", "-o " + user,
 	}
 	for _, dir := range []string{"/etc/trivium", "/var/lib/trivium", "/usr/share/trivium"} {
 		local = append(local, dir, root+dir)
 	}
-	for _, standard := range []string{":5671", ":8883", ":9093", ":15671"} {
+	for _, standard := range []string{":5671", ":8883", ":9093", ":15671", ":7420"} {
 		local = append(local, standard, ":"+port(ports.Address(t)))
 	}
 
@@ -86,6 +85,9 @@ func TestProductionGuideWorksAsTheServicesUser(t *testing.T) {
 	)
 	for i := range steps {
 		steps[i].script = strings.NewReplacer(local...).Replace(steps[i].script)
+		if strings.Contains(steps[i].script, "trivium config init") {
+			steps[i].script += replaceInFile(root+"/etc/trivium/trivium.yaml", local)
+		}
 	}
 
 	t.Chdir(root)
@@ -102,4 +104,13 @@ func serviceUser(t *testing.T, binary string) (id, prefix string) {
 		return strconv.Itoa(os.Getuid()), ""
 	}
 	return "65534", prefix
+}
+
+// replaceInFile returns a command that applies the pairs of a strings.Replacer to a file, at most one on each line.
+func replaceInFile(file string, pairs []string) string {
+	command := "sed -i"
+	for pair := range slices.Chunk(pairs, 2) {
+		command += " -e 's|" + pair[0] + "|" + pair[1] + "|;t'"
+	}
+	return command + " '" + file + "'\n"
 }

@@ -2,7 +2,8 @@
 node:
   data: /var/lib/trivium
 
-# By default the broker listens on loopback only. To accept remote clients, set an
+# By default the broker listens on loopback only. `trivium config init` writes a replacement for
+# this file with TLS, for one node or a cluster. To accept remote clients without TLS, set an
 # administrator in /etc/trivium/environment and uncomment these lines.
 #
 # amqp:
