@@ -91,8 +91,11 @@ func readConfigDir(path string) (*configDir, error) {
 		missing = append(missing, "a node's "+configFileName+" with cluster.join")
 	}
 	if len(missing) > 0 {
-		return nil, usage("cannot add a node to the cluster in %s, which lacks %s; put that back, or use an empty directory for a new cluster",
-			path, strings.Join(missing, " and "))
+		return nil, usage(
+			"cannot add a node to the cluster in %s, which lacks %s; put that back, or use an empty directory for a new cluster",
+			path,
+			strings.Join(missing, " and "),
+		)
 	}
 	return d, nil
 }

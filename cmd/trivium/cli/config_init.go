@@ -121,7 +121,12 @@ func parsePlannedNodes(args []string) (nodes []*plannedNode, err error) {
 
 // printNextCommands says how to install the folders of the added nodes, and how to reach the cluster.
 func printNextCommands(w io.Writer, dir *configDir, added []*plannedNode) {
-	fmt.Fprintf(w, "Keep %s safe and off the nodes. You need its %s to add nodes and to renew certificates.\n", cell(dir.path), caKeyFileName)
+	fmt.Fprintf(
+		w,
+		"Keep %s safe and off the nodes. You need its %s to add nodes and to renew certificates.\n",
+		cell(dir.path),
+		caKeyFileName,
+	)
 
 	var hosts []string
 	for _, n := range dir.earlier {

@@ -124,7 +124,10 @@ func askReady(ctx context.Context, base string, local localNode, caFile string) 
 
 // addressAdvice says how to reach another node with the profile's login and CA.
 func (p *profile) addressAdvice() string {
-	return fmt.Sprintf("to use another node, give --profile %s --url URL, or list several URLs with `trivium profile set`", quoteWord(p.name))
+	return fmt.Sprintf(
+		"to use another node, give --profile %s --url URL, or list several URLs with `trivium profile set`",
+		quoteWord(p.name),
+	)
 }
 
 // unusedProfileAdvice says that an address from --url, or else from the environment, has switched the current profile

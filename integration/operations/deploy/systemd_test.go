@@ -28,7 +28,11 @@ var (
 func installPackage(t *testing.T, p packageCommands) {
 	t.Helper()
 	needSandbox(t)
-	cleanUp(t, "journalctl --unit trivium --lines 40", p.purge+"; systemctl reset-failed; userdel trivium; rm -r /var/lib/trivium; rm -rf /etc/trivium")
+	cleanUp(
+		t,
+		"journalctl --unit trivium --lines 40",
+		p.purge+"; systemctl reset-failed; userdel trivium; rm -r /var/lib/trivium; rm -rf /etc/trivium",
+	)
 
 	const start = "systemctl enable --now trivium"
 	wantOutput(t, start, "%s", p.install)

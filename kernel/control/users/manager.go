@@ -183,8 +183,10 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 		})
 	}
 	if passwordDiffers {
-		m.cfg.Log.Warn().Str("user", admin.User).Msg("did not apply " + admin.passwordSetting() + ", which differs from the cluster's password; " +
-			"set it to the current password, or to a new one to reset the password, and restart the node")
+		m.cfg.Log.Warn().
+			Str("user", admin.User).
+			Msg("did not apply " + admin.passwordSetting() + ", which differs from the cluster's password; " +
+				"set it to the current password, or to a new one to reset the password, and restart the node")
 	}
 	if guestDisabled {
 		m.cfg.Audit.Write(audit.Entry{Action: "user.disable", By: audit.Configuration, Name: auth.DefaultUser})

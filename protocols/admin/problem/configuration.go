@@ -83,8 +83,11 @@ func sharedAddresses(status *kernel.ClusterStatus) (list []Problem) {
 				Severity: Warning,
 				Name:     address,
 				Title:    "Several nodes advertise the same Kafka address",
-				Message: fmt.Sprintf("The nodes %s advertise %s. Kafka clients cannot reach a particular node, so consumer groups can stall.",
-					strings.Join(nodes, ", "), address),
+				Message: fmt.Sprintf(
+					"The nodes %s advertise %s. Kafka clients cannot reach a particular node, so consumer groups can stall.",
+					strings.Join(nodes, ", "),
+					address,
+				),
 				Advice: fmt.Sprintf("Give each node its own address in %s, and restart it.", setting),
 			})
 		}
@@ -102,14 +105,19 @@ func (s *Service) ofAnonymousUser(context.Context) []Problem {
 		return nil
 	}
 
-	return []Problem{{
-		Kind:     AnonymousUser,
-		Severity: Warning,
-		Node:     s.broker.Node.Identity.Node,
-		Name:     user,
-		Title:    "The anonymous user does not exist",
-		Message:  fmt.Sprintf("There is no user '%s', which access.anonymous_user names, so clients without credentials are refused.", user),
-		Advice: "Correct the setting, or create the user and give it rules. " +
-			"For the clients of a Mosquitto, see --anonymous-user in `trivium migrate mosquitto --help`.",
-	}}
+	return []Problem{
+		{
+			Kind:     AnonymousUser,
+			Severity: Warning,
+			Node:     s.broker.Node.Identity.Node,
+			Name:     user,
+			Title:    "The anonymous user does not exist",
+			Message: fmt.Sprintf(
+				"There is no user '%s', which access.anonymous_user names, so clients without credentials are refused.",
+				user,
+			),
+			Advice: "Correct the setting, or create the user and give it rules. " +
+				"For the clients of a Mosquitto, see --anonymous-user in `trivium migrate mosquitto --help`.",
+		},
+	}
 }
