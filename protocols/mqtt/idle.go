@@ -243,6 +243,9 @@ func (a *ackQueue) shrink() {
 	if a.head == a.next {
 		a.ring = nil
 	}
+	if len(a.releasing) == 0 {
+		a.releasing = nil
+	}
 }
 
 // stopWriter releases the output buffers and reports true if the writer may return. It reports false if the writer was
