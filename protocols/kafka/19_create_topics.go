@@ -50,7 +50,7 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 				rc.Name = s.name
 				rc.Value = &s.value
 				rc.Source = int8(s.source)
-				rc.ReadOnly = s.fixed
+				rc.ReadOnly = s.readOnly
 				out.Configs = append(out.Configs, rc)
 			}
 		}

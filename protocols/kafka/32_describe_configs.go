@@ -84,7 +84,7 @@ func (s *setting) describe(synonyms bool) kmsg.DescribeConfigsResponseResourceCo
 	out.Value = &s.value
 	out.Source = s.source
 	out.ConfigType = s.kind
-	out.ReadOnly, out.IsDefault = s.fixed, s.source == kmsg.ConfigSourceDefaultConfig
+	out.ReadOnly, out.IsDefault = s.readOnly, s.source == kmsg.ConfigSourceDefaultConfig
 	if !synonyms {
 		return out
 	}
