@@ -148,7 +148,7 @@ func (s *Service) encodeCaller(by Caller) (*pb.Caller, kernel.Location, error) {
 
 // Init gives a transactional ID to the caller, aborts the ID's open transaction and fences its earlier producers. A
 // caller with a negative producer ID is a new instance. Any other caller must be the ID's current producer. Errors:
-// CodeInvalid (timeout), CodeInvalidName, CodeLimit.
+// CodeInvalid (timeout), CodeInvalidName, CodeLimit (the tenant's quota), CodePressure (the node's memory).
 func (s *Service) Init(ctx context.Context, by Caller, timeout time.Duration) (Producer, error) {
 	caller, home, err := s.encodeCaller(by)
 	if err != nil {
@@ -179,7 +179,7 @@ func decodePartition(p *pb.Partition) datagroup.Partition {
 
 // AddPartitions adds partitions to the caller's transaction, and begins one if none is open. With
 // verify it changes nothing, and returns CodePrecondition unless all were added before. Errors:
-// CodeTooLarge.
+// CodeTooLarge, CodePressure (no memory to begin a transaction).
 func (s *Service) AddPartitions(
 	ctx context.Context,
 	by Caller,

@@ -178,11 +178,16 @@ func (t *table) stage(e *entry, next *pb.Record) error {
 	t.active[e] = struct{}{}
 
 	switch {
+	case next.State != pb.State_ONGOING && account.IsShortage(refusal): // a new ID; CodeLimit would end its producer
+		return kernel.Errorf(kernel.CodePressure, Kind, e.key.id, "%v", refusal)
 	case next.State != pb.State_ONGOING:
 		return refusal
 	case proto.Size(next) > maxRecordBytes:
 		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %d MiB",
 			maxRecordBytes>>20)
+	case refusal != nil && e.record.GetState() != pb.State_ONGOING:
+		// No transaction is open, so the producer could not abort it. It has to repeat the request.
+		return kernel.Errorf(kernel.CodePressure, Kind, e.key.id, "%v", refusal)
 	case refusal != nil: // unlike CodeLimit, this lets the producer abort and go on
 		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "%v", refusal)
 	}
