@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -144,6 +145,7 @@ func putTopicPermission(c *caller, req *api.PutTopicPermissionRequest) (api.PutR
 	if err := c.s.broker.PutTopicPermission(c.ctx, p); err != nil {
 		return api.PutResult{}, permissionError(err)
 	}
+	c.warn(users.TopicExchangeWarning(p.Exchange))
 	return api.PutResult{Created: created}, nil
 }
 

@@ -166,6 +166,10 @@ func (d *Directory) copyRules(user, tenant string) (rules []kernel.Rule) {
 
 	// The user's topic permission applies to every rule that has none; see Rights.topicPattern.
 	d.src.TopicPermissionsOf(tenant, user, func(p *kernel.TopicPermission) {
+		if p.Exchange == kernel.ExchangeDefault { // it has no effect
+			return
+		}
+
 		covers := func(t kernel.TopicRule) bool { return t.Exchange == p.Exchange || t.Exchange == kernel.AnyExchange }
 		for i := range rules {
 			if !onlyDenies(&rules[i]) && !slices.ContainsFunc(rules[i].Topics, covers) {

@@ -172,7 +172,7 @@ func (r *Rights) MayReadAll() bool {
 	restricted := r.hasReadDenial()
 	if r.id.Grant == nil {
 		r.dir.src.TopicPermissionsOf(r.id.Tenant, r.id.User, func(p *kernel.TopicPermission) {
-			restricted = restricted || !matchesAll(p.Read)
+			restricted = restricted || (p.Exchange != kernel.ExchangeDefault && !matchesAll(p.Read))
 		})
 	}
 
