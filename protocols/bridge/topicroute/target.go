@@ -12,15 +12,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
-const (
-	// headerRouted names a route that the message has passed. There is one per route.
-	headerRouted = kernel.HeaderReserved + "routed"
-	// maxRouteHops bounds the copies that routes in a cycle can make of one record.
-	maxRouteHops = 4
-)
+// maxRouteHops bounds the copies that routes in a cycle can make of one record.
+const maxRouteHops = 4
 
 // Header values.
 var (
@@ -112,7 +109,7 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 			value = shovel.RestartTTL(v, value)
 		case name == kernel.HeaderTable:
 			opt.Fields = fieldtable.FieldsOf(binaryheader.Decode(nil, value))
-		case name == headerRouted:
+		case name == amqpmessage.HeaderRouted:
 			if string(value) == r.Name {
 				return "", opt, errors.New("the record has passed this route before")
 			}
@@ -146,6 +143,6 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 	if !own {
 		add(kernel.HeaderFromKafka, headerTrue)
 	}
-	add(headerRouted, []byte(r.Name))
+	add(amqpmessage.HeaderRouted, []byte(r.Name))
 	return string(t.address), opt, nil
 }
