@@ -316,6 +316,7 @@ func (c *Cluster) RunAll(nodes ...*Node) error { return each(nodes, (*Node).Run)
 // end kills all nodes, fails the test if one has crashed, and logs their output if the test failed.
 func (c *Cluster) end() {
 	for _, n := range c.Nodes {
+		n.saveCoverage()
 		n.Kill()
 		if n.Removed { // it exits when it learns of its removal
 			n.ExpectExit()

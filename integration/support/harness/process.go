@@ -129,6 +129,7 @@ func (p *Process) spawn() error {
 // fails the test if it has crashed; see Crashes.
 func (p *Process) KillOnCleanup(t testing.TB) {
 	t.Cleanup(func() {
+		p.saveCoverage()
 		p.Kill()
 		if p.checked {
 			p.failOnCrash(t)
@@ -137,6 +138,14 @@ func (p *Process) KillOnCleanup(t testing.TB) {
 			t.Logf("output of %s (end):\n%s", p.Argv[0], p.Output())
 		}
 	})
+}
+
+// saveCoverage stops a running broker if GOCOVERDIR is set. A binary that is built for coverage writes its counters only
+// when it exits by itself.
+func (p *Process) saveCoverage() {
+	if p.checked && p.run != nil && os.Getenv("GOCOVERDIR") != "" {
+		_, _ = p.Terminate()
+	}
 }
 
 // Kill ends the process, if there is one, with SIGKILL and waits for it.
