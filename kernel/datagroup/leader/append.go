@@ -3,6 +3,7 @@ package leader
 import (
 	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -29,7 +30,12 @@ const (
 	maxPublishDelay = 2 * time.Second
 )
 
-var errDelayed = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes waiting for topics to be created or changed"}
+// errDelayed matches kernel.ErrBusy, so that a publisher waits and tries again.
+var errDelayed = &kernel.Error{
+	Code:   kernel.CodeLimit,
+	Cause:  kernel.CauseBusy,
+	Detail: "too many bytes waiting for topics to be created or changed",
+}
 
 // resolved holds the store's partitions for a datagroup.Targets. The leader caches it in Targets.Resolved.
 type resolved struct {
@@ -303,6 +309,20 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	return nil
 }
 
+// writeDelayed passes a delayed append to the store. It waits while the store is busy, because the publisher has
+// gone on and can no longer repeat the append.
+func (l *Leader) writeDelayed(d *delayedAppend) error {
+	for {
+		err := l.write(&d.Append, l.cached(d.Targets), d.done, d.token)
+		if !errors.Is(err, kernel.ErrBusy) {
+			return err
+		}
+
+		l.store.ProposeNow()           // the appends before this one may be waiting for more
+		_ = l.store.Wait(l.ctx.Done()) // the next write reports a store that is still busy or has stopped
+	}
+}
+
 // drain stores the delayed appends in order, until none is left.
 func (l *Leader) drain() {
 	d := &l.delayed
@@ -318,7 +338,7 @@ func (l *Leader) drain() {
 			size += d.size
 			err := failed
 			if err == nil {
-				err = l.write(&d.Append, l.cached(d.Targets), d.done, d.token)
+				err = l.writeDelayed(d)
 			}
 			if err != nil && d.done == nil {
 				l.host.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{})
