@@ -75,7 +75,7 @@ func returnCode(c wire.Code) (code wire.Code, ok bool) {
 		return 3, true
 	case wire.BadCredentials:
 		return 4, true
-	case wire.NotAuthorized, wire.RetainNotSupported, wire.QoSNotSupported:
+	case wire.NotAuthorized:
 		return 5, true
 	}
 	return 0, false

@@ -50,7 +50,6 @@ const (
 	NotAuthorized          Code = 0x87
 	ServerUnavailable      Code = 0x88
 	ServerBusy             Code = 0x89
-	Banned                 Code = 0x8A
 	ServerShuttingDown     Code = 0x8B
 	BadAuthMethod          Code = 0x8C
 	KeepAliveTimeout       Code = 0x8D
@@ -64,8 +63,6 @@ const (
 	PacketTooLarge         Code = 0x95
 	QuotaExceeded          Code = 0x97
 	AdministrativeAction   Code = 0x98
-	RetainNotSupported     Code = 0x9A
-	QoSNotSupported        Code = 0x9B
 )
 
 // Error is a protocol violation by the peer, with the reason code to send in MQTT 5.
