@@ -85,11 +85,10 @@ func (n *node) openMQTT(t testing.TB, id, user, password string) (c *mqtt5, reas
 	must(t, err)
 
 	c = &mqtt5{messages: make(chan *paho.Publish, 100), goodbye: make(chan *paho.Disconnect, 1)}
-	c.Client = paho.NewClient(paho.ClientConfig{
+	c.Client = harness.NewAckingClient(paho.ClientConfig{
 		Conn:               conn,
-		Session:            harness.NewAckedSession(c.messages),
 		OnServerDisconnect: func(d *paho.Disconnect) { c.goodbye <- d },
-	})
+	}, c.messages)
 
 	ack, err := c.Connect(soon(t), &paho.Connect{
 		ClientID:     id,

@@ -17,11 +17,10 @@ func (n *node) resume(t testing.TB, id, user, password string, change ...func(*p
 	must(t, err)
 
 	c = &mqtt5{messages: make(chan *paho.Publish, 100), goodbye: make(chan *paho.Disconnect, 1)}
-	c.Client = paho.NewClient(paho.ClientConfig{
+	c.Client = harness.NewAckingClient(paho.ClientConfig{
 		Conn:               conn,
-		Session:            harness.NewAckedSession(c.messages),
 		OnServerDisconnect: func(d *paho.Disconnect) { c.goodbye <- d },
-	})
+	}, c.messages)
 
 	forever := uint32(3600)
 	connect := &paho.Connect{

@@ -30,7 +30,7 @@ func connectAs(t *testing.T, at harness.Addresses, user, clientID string) *mqttU
 	t.Cleanup(func() { conn.Close() })
 
 	c := &mqttUser{t: t, got: make(chan *paho.Publish, 10)}
-	c.Client = paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(c.got)})
+	c.Client = harness.NewAckingClient(paho.ClientConfig{Conn: conn}, c.got)
 	_, err = c.Connect(within(t), &paho.Connect{
 		ClientID:     clientID,
 		CleanStart:   true,

@@ -21,7 +21,7 @@ func sessionV5(t *testing.T, addr, id string, clean bool) (*paho.Client, <-chan 
 	harness.Must(t, err)
 
 	got := make(chan *paho.Publish, 10)
-	c := paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(got)})
+	c := harness.NewAckingClient(paho.ClientConfig{Conn: conn}, got)
 	expiry := uint32(600)
 	_, err = c.Connect(within(t), &paho.Connect{
 		ClientID:   id,
