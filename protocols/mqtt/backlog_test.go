@@ -6,13 +6,18 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func TestUploadWaitsInItsSocketBeyondItsKeepAlive(t *testing.T) {
+	wiretest.InBothVersions(t, testUploadWaitsInItsSocketBeyondItsKeepAlive)
+}
+
+func testUploadWaitsInItsSocketBeyondItsKeepAlive(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
 		const full = 64 << 20
-		r := newRig(t, Limits{})
-		req := v5("camera")
+		r := newRigFor(t, version, Limits{})
+		req := r.request("camera")
 		req.KeepAlive = 1
 		p, _ := r.connect(req)
 		backlog := r.srv.inbound.Backlog(nil)
@@ -20,7 +25,7 @@ func TestUploadWaitsInItsSocketBeyondItsKeepAlive(t *testing.T) {
 
 		written := make(chan error, 1)
 		go func() {
-			_, err := p.c.Write(publishPacket(wire.V5, 0, 0, "image", string(make([]byte, 1<<20))))
+			_, err := p.c.Write(publishPacket(version, 0, 0, "image", string(make([]byte, 1<<20))))
 			written <- err
 		}()
 

@@ -549,10 +549,14 @@ func TestConnectTimeout(t *testing.T) {
 }
 
 func TestShutdownAwaitsCommits(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testShutdownAwaitsCommits)
+}
+
+func testShutdownAwaitsCommits(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	r.node.onPublish = func(published) (int, error) { return 1, nil }
-	p, _ := r.connect(v5("a"))
-	p.send(publishPacket(wire.V5, 1, 5, "t", "x"))
+	p, _ := r.connect(r.request("a"))
+	p.send(publishPacket(version, 1, 5, "t", "x"))
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 

@@ -31,7 +31,7 @@ func recs(n int, headers ...string) (out []kernel.Record) {
 
 // durable connects with a persistent session.
 func (r *rig) durable(id string, receiveMaximum uint16) *peer {
-	req := v5(id)
+	req := r.request(id)
 	req.SessionExpiry, req.ReceiveMaximum = 1000, receiveMaximum
 	p, _ := r.connect(req)
 	return p
@@ -129,8 +129,12 @@ func TestDeliverWithoutAck(t *testing.T) {
 
 // Only the queue can make a dead letter, so the adapter must not discard the queue's messages as expired.
 func TestQueueDecidesAboutItsExpiredMessages(t *testing.T) {
+	wiretest.InBothVersions(t, testQueueDecidesAboutItsExpiredMessages)
+}
+
+func testQueueDecidesAboutItsExpiredMessages(t *testing.T, version byte) {
 	const filter = "$share/workers/t"
-	r := newRig(t, Limits{})
+	r := newRigFor(t, version, Limits{})
 	p := r.durable("a", 10)
 	p.subscribe(wire.Filter{Name: filter, QoS: 1})
 	m, s := r.consumer("a", filter), r.session("a")
@@ -158,7 +162,11 @@ func TestQueueDecidesAboutItsExpiredMessages(t *testing.T) {
 // TestWindowIsShared checks that the Receive Maximum applies across all subscriptions and
 // that idle ones do not block a busy one.
 func TestWindowIsShared(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testWindowIsShared)
+}
+
+func testWindowIsShared(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	p := r.durable("a", 3)
 	for i := range 8 {
 		p.subscribe(wire.Filter{Name: fmt.Sprint("t", i), QoS: 1})
@@ -193,7 +201,11 @@ func TestWindowIsShared(t *testing.T) {
 // TestFullWindowRevokesCredit checks that the other subscriptions lose their credit when
 // one fills the window.
 func TestFullWindowRevokesCredit(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testFullWindowRevokesCredit)
+}
+
+func testFullWindowRevokesCredit(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	p := r.durable("a", 1)
 	var consumers []*fakeConsumer
 	for i := range 3 {
@@ -218,7 +230,11 @@ func TestFullWindowRevokesCredit(t *testing.T) {
 // TestCreditFollowsSize checks that a consumer loses most of its credit when its messages
 // become large.
 func TestCreditFollowsSize(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testCreditFollowsSize)
+}
+
+func testCreditFollowsSize(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	p := r.durable("a", 1000)
 	p.subscribe(wire.Filter{Name: "t", QoS: 1})
 	m := r.consumer("a", "t")
@@ -284,9 +300,13 @@ func TestSubackReasons(t *testing.T) {
 
 // TestUnreadResponses checks that a client that sends without reading is disconnected.
 func TestUnreadResponses(t *testing.T) {
+	wiretest.InBothVersions(t, testUnreadResponses)
+}
+
+func testUnreadResponses(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, Limits{})
-		p, _ := r.connect(v4("a"))
+		r := newRigFor(t, version, Limits{})
+		p, _ := r.connect(r.request("a"))
 
 		pings := bytes.Repeat(wiretest.AppendPingreq(nil), 16<<10)
 		for n := 0; ; n++ {
@@ -309,43 +329,47 @@ func TestUnreadResponses(t *testing.T) {
 
 // TestTotalBacklog checks that each connection buffers less when the output budget is
 // exceeded.
-func TestTotalBacklog(t *testing.T) { synctest.Test(t, testTotalBacklog) }
+func TestTotalBacklog(t *testing.T) {
+	wiretest.InBothVersions(t, testTotalBacklog)
+}
 
-func testTotalBacklog(t *testing.T) {
-	r := newRig(t, Limits{SubscriberBuffer: 1 << 20, OutTotal: 1 << 20})
-	p, _ := r.connect(v5("a"))
+func testTotalBacklog(t *testing.T, version byte) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRigFor(t, version, Limits{SubscriberBuffer: 1 << 20, OutTotal: 1 << 20})
+		p, _ := r.connect(r.request("a"))
 
-	p.subscribe(wire.Filter{Name: "x", QoS: 0})
-	q, _ := r.connect(v5("b"))
-	q.subscribe(wire.Filter{Name: "x", QoS: 0})
-	synctest.Wait() // until shortly after SUBACK, messages wait outside the backlog
-	big := string(make([]byte, 1<<10))
-	for range 2000 {
-		live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "0"))
-	}
-	queued := func(id string) int {
-		s := &r.consumer(id, "x").subscriber.conn.out
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.backlog()
-	}
+		p.subscribe(wire.Filter{Name: "x", QoS: 0})
+		q, _ := r.connect(r.request("b"))
+		q.subscribe(wire.Filter{Name: "x", QoS: 0})
+		synctest.Wait() // until shortly after SUBACK, messages wait outside the backlog
+		big := string(make([]byte, 1<<10))
+		for range 2000 {
+			live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "0"))
+		}
+		queued := func(id string) int {
+			s := &r.consumer(id, "x").subscriber.conn.out
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return s.backlog()
+		}
 
-	if n := queued("a"); n < 900<<10 || n > 1<<20 {
-		t.Errorf("a has %d bytes waiting", n)
-	}
+		if n := queued("a"); n < 900<<10 || n > 1<<20 {
+			t.Errorf("a has %d bytes waiting", n)
+		}
 
-	r.srv.queued.Of(nil).Add(1 << 20) // used by other connections
-	for range 2000 {
-		live(t, r, "b", "x", 0, rec("x", big, "mq.qos", "0"))
-	}
-	if n := queued("b"); n > tightBytes {
-		t.Errorf("b has %d bytes waiting", n)
-	}
+		r.srv.queued.Of(nil).Add(1 << 20) // used by other connections
+		for range 2000 {
+			live(t, r, "b", "x", 0, rec("x", big, "mq.qos", "0"))
+		}
+		if n := queued("b"); n > tightBytes {
+			t.Errorf("b has %d bytes waiting", n)
+		}
 
-	r.srv.queued.Of(nil).Add(-1 << 20)
-	_, _ = p.c.Close(), q.c.Close()
-	r.wg.Wait()
-	if n := r.srv.queued.Of(nil).Used(); n != 0 {
-		t.Errorf("%d bytes are still counted", n)
-	}
+		r.srv.queued.Of(nil).Add(-1 << 20)
+		_, _ = p.c.Close(), q.c.Close()
+		r.wg.Wait()
+		if n := r.srv.queued.Of(nil).Used(); n != 0 {
+			t.Errorf("%d bytes are still counted", n)
+		}
+	})
 }

@@ -16,8 +16,12 @@ import (
 
 // TestLostRecordsAreNotSent checks records that went to other consumers at a leader change.
 func TestLostRecordsAreNotSent(t *testing.T) {
-	r := newRig(t, Limits{})
-	p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c", SessionExpiry: 600})
+	wiretest.InBothVersions(t, testLostRecordsAreNotSent)
+}
+
+func testLostRecordsAreNotSent(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
+	p, _ := r.connect(wiretest.ConnectRequest{Version: version, ClientID: "c", SessionExpiry: 600})
 
 	p.subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 2})
 	one, two := r.consumer("c", "a"), r.consumer("c", "b")
@@ -28,7 +32,7 @@ func TestLostRecordsAreNotSent(t *testing.T) {
 	first := p.wantMessage()
 
 	p.wantMessage()
-	p.send(wire.AppendAck(nil, wire.Puback, wire.V5, first.ID, wire.Success))
+	p.send(wire.AppendAck(nil, wire.Puback, version, first.ID, wire.Success))
 	one.wait(t, "it is settled", func() bool { return len(one.settled) == 1 })
 	two.deliver(t, 20, false, rec("b", "3", "mq.qos", "2"), rec("b", "4", "mq.qos", "2"))
 	two.wait(t, "both are to be pinned", func() bool { return len(two.acts) == 2 })
@@ -71,6 +75,10 @@ func TestDropQueued(t *testing.T) {
 
 // TestEvictions checks that only lasting reasons are sent in a DISCONNECT.
 func TestEvictions(t *testing.T) {
+	wiretest.InBothVersions(t, testEvictions)
+}
+
+func testEvictions(t *testing.T, version byte) {
 	for _, c := range []struct {
 		reason error
 		code   wire.Code
@@ -80,8 +88,8 @@ func TestEvictions(t *testing.T) {
 		{kernel.NewError(kernel.CodeAccessRefused, "no more"), wire.NotAuthorized},
 		{kernel.NewError(kernel.CodeFenced, "closed by hand"), wire.AdministrativeAction},
 	} {
-		r := newRig(t, Limits{})
-		p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
+		r := newRigFor(t, version, Limits{})
+		p, _ := r.connect(r.request("c"))
 		r.node.mu.Lock()
 		end := r.node.last.end
 		r.node.mu.Unlock()
@@ -93,8 +101,12 @@ func TestEvictions(t *testing.T) {
 // TestLeaderAlarmDelaysPublishes checks that a publish waits while the node has no lease,
 // and that pings are answered.
 func TestLeaderAlarmDelaysPublishes(t *testing.T) {
-	r := newRig(t, Limits{})
-	p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
+	wiretest.InBothVersions(t, testLeaderAlarmDelaysPublishes)
+}
+
+func testLeaderAlarmDelaysPublishes(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
+	p, _ := r.connect(r.request("c"))
 
 	batchAck := func(on bool) {
 		r.node.mu.Lock()
@@ -105,17 +117,17 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 	}
 
 	batchAck(true)
-	p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
+	p.send(publishPacket(version, 1, 1, "t", "v"))
 	p.quiet()
 	if n := len(r.node.messages()); n != 0 {
 		t.Errorf("got %d publishes during the alarm, want 0", n)
 	}
 
-	p.send(publishPacket(wire.V5, 1, 2, "t", "w"))
+	p.send(publishPacket(version, 1, 2, "t", "w"))
 	p.quiet()
 	batchAck(false)
 	for want := uint16(1); want <= 2; want++ {
-		if id, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); id != want ||
+		if id, code, err := wire.ParseAck(wire.Puback, version, p.want(wire.Puback)); id != want ||
 			code != wire.Success || err != nil {
 			t.Errorf("PUBACK of %d: 0x%02x, %v", id, code, err)
 		}
@@ -127,15 +139,19 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 		t.Errorf("unexpected publishes %+v", list)
 	}
 
-	p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
+	p.send(wire.AppendDisconnect(nil, version, wire.Success, ""))
 	p.wantEnd(wire.Success)
 }
 
 // A node without a lease makes a publisher wait as long as a data group without a leader does.
 func TestPublishWaitsForALeaseAsForALeader(t *testing.T) {
+	wiretest.InBothVersions(t, testPublishWaitsForALeaseAsForALeader)
+}
+
+func testPublishWaitsForALeaseAsForALeader(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, Limits{})
-		p, _ := r.connect(v5("c"))
+		r := newRigFor(t, version, Limits{})
+		p, _ := r.connect(r.request("c"))
 
 		setAlarm := func(on bool) {
 			r.node.mu.Lock()
@@ -145,11 +161,11 @@ func TestPublishWaitsForALeaseAsForALeader(t *testing.T) {
 		}
 
 		setAlarm(true)
-		p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
+		p.send(publishPacket(version, 1, 1, "t", "v"))
 		time.Sleep(rpc.Timeout - time.Second)
 		p.quiet()
 		setAlarm(false)
-		if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); code != wire.Success || err != nil {
+		if _, code, err := wire.ParseAck(wire.Puback, version, p.want(wire.Puback)); code != wire.Success || err != nil {
 			t.Errorf("PUBACK = 0x%02x, %v; want success", code, err)
 		}
 	})
@@ -159,9 +175,13 @@ func TestPublishWaitsForALeaseAsForALeader(t *testing.T) {
 // down is retried and stored once. After leaderWaitTimeout it closes the connection, or with
 // QoS 0 is discarded and counted.
 func TestPublishesSurviveStepDown(t *testing.T) {
+	wiretest.InBothVersions(t, testPublishesSurviveStepDown)
+}
+
+func testPublishesSurviveStepDown(t *testing.T, version byte) {
 	for _, qos := range []byte{0, 1, 2} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, Limits{})
+			r := newRigFor(t, version, Limits{})
 			var serves atomic.Bool
 			r.node.onPublish = func(p published) (int, error) {
 				if !serves.Load() {
@@ -172,7 +192,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 				return 1, nil
 			}
 
-			p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
+			p, _ := r.connect(r.request("c"))
 			pt := []byte{0, wire.Puback, wire.Pubrec}[qos]
 			recordPubrec := func(id uint16, code wire.Code) {
 				t.Helper()
@@ -180,15 +200,15 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 					time.Sleep(leaderWaitTimeout + time.Second)
 					return
 				}
-				if got, reason, err := wire.ParseAck(pt, wire.V5, p.want(pt)); got != id || reason != code || err != nil {
+				if got, reason, err := wire.ParseAck(pt, version, p.want(pt)); got != id || reason != code || err != nil {
 					t.Errorf("QoS %d: %d was answered 0x%02x, %v", qos, got, reason, err)
 				}
 			}
 
 			begin := time.Now()
 			time.AfterFunc(leaderWaitTimeout-time.Second, func() { serves.Store(true) })
-			p.send(publishPacket(wire.V5, qos, 1, "t", "v"))
-			p.send(publishPacket(wire.V5, qos, 2, "t", "w"))
+			p.send(publishPacket(version, qos, 1, "t", "v"))
+			p.send(publishPacket(version, qos, 2, "t", "w"))
 			for id := range uint16(2) {
 				recordPubrec(id+1, wire.Success)
 			}
@@ -203,7 +223,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 
 			serves.Store(false)
 			begin = time.Now()
-			p.send(publishPacket(wire.V5, qos, 3, "t", "x"))
+			p.send(publishPacket(version, qos, 3, "t", "x"))
 			if qos == 0 {
 				time.Sleep(leaderWaitTimeout + time.Second)
 			} else {
@@ -217,7 +237,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 			}
 
 			if qos == 0 {
-				p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
+				p.send(wire.AppendDisconnect(nil, version, wire.Success, ""))
 				p.wantEnd(wire.Success)
 			}
 		})

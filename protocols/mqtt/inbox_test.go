@@ -13,9 +13,9 @@ import (
 )
 
 // withInbox runs a test with a persistent session "a" that has subscribed to "t" as number 1.
-func withInbox(t *testing.T, receiveMaximum uint16, test func(*testing.T, *rig, *peer, *fakeConsumer)) {
+func withInbox(t *testing.T, version byte, receiveMaximum uint16, test func(*testing.T, *rig, *peer, *fakeConsumer)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, Limits{})
+		r := newRigFor(t, version, Limits{})
 		r.node.inboxes = true
 		p := r.durable("a", receiveMaximum)
 		p.subscribe(wire.Filter{Name: "t", QoS: 2})
@@ -52,7 +52,11 @@ func (p *peer) wantPayloads(want ...string) {
 }
 
 func TestLookAheadIsBoundedAndCanceled(t *testing.T) {
-	withInbox(t, 2, func(t *testing.T, _ *rig, p *peer, m *fakeConsumer) {
+	wiretest.InBothVersions(t, testLookAheadIsBoundedAndCanceled)
+}
+
+func testLookAheadIsBoundedAndCanceled(t *testing.T, version byte) {
+	withInbox(t, version, 2, func(t *testing.T, _ *rig, p *peer, m *fakeConsumer) {
 		m.deliverTo(t, 1, 0, "1")
 		m.deliverTo(t, 1, 1, "1")
 		if m.deliverTo(t, 1, 2, "1") {
@@ -75,7 +79,11 @@ func TestLookAheadIsBoundedAndCanceled(t *testing.T) {
 }
 
 func TestLowerQoSWaitsForQoS2Commit(t *testing.T) {
-	withInbox(t, 10, func(t *testing.T, _ *rig, p *peer, m *fakeConsumer) {
+	wiretest.InBothVersions(t, testLowerQoSWaitsForQoS2Commit)
+}
+
+func testLowerQoSWaitsForQoS2Commit(t *testing.T, version byte) {
+	withInbox(t, version, 10, func(t *testing.T, _ *rig, p *peer, m *fakeConsumer) {
 		for i, qos := range []string{"2", "1", "0"} {
 			m.deliverTo(t, 1, int64(i), qos)
 		}
@@ -86,7 +94,11 @@ func TestLowerQoSWaitsForQoS2Commit(t *testing.T) {
 }
 
 func TestDeliveryDuringSubscribeFollowsSuback(t *testing.T) {
-	withInbox(t, 10, func(t *testing.T, r *rig, p *peer, m *fakeConsumer) {
+	wiretest.InBothVersions(t, testDeliveryDuringSubscribeFollowsSuback)
+}
+
+func testDeliveryDuringSubscribeFollowsSuback(t *testing.T, version byte) {
+	withInbox(t, version, 10, func(t *testing.T, r *rig, p *peer, m *fakeConsumer) {
 		r.node.onSubscribe = func() {
 			m.deliverTo(t, 2, 0, "1")
 			m.deliverTo(t, 1, 1, "1")
@@ -97,7 +109,11 @@ func TestDeliveryDuringSubscribeFollowsSuback(t *testing.T) {
 }
 
 func TestDeniedSubscriptionDoesNotBlockInbox(t *testing.T) {
-	withInbox(t, 1, func(t *testing.T, r *rig, p *peer, _ *fakeConsumer) {
+	wiretest.InBothVersions(t, testDeniedSubscriptionDoesNotBlockInbox)
+}
+
+func testDeniedSubscriptionDoesNotBlockInbox(t *testing.T, version byte) {
+	withInbox(t, version, 1, func(t *testing.T, r *rig, p *peer, _ *fakeConsumer) {
 		p.subscribe(wire.Filter{Name: "u", QoS: 1})
 		_ = p.c.Close()
 		synctest.Wait()
@@ -122,18 +138,22 @@ func TestDeniedSubscriptionDoesNotBlockInbox(t *testing.T) {
 }
 
 func TestPipelinedSubscribesShareOneCall(t *testing.T) {
-	withInbox(t, 10, func(t *testing.T, r *rig, p *peer, _ *fakeConsumer) {
+	wiretest.InBothVersions(t, testPipelinedSubscribesShareOneCall)
+}
+
+func testPipelinedSubscribesShareOneCall(t *testing.T, version byte) {
+	withInbox(t, version, 10, func(t *testing.T, r *rig, p *peer, _ *fakeConsumer) {
 		var b []byte
 		for i := range uint16(50) {
-			b = (&wiretest.SubscribeRequest{ID: i + 1, Filters: []wire.Filter{{Name: fmt.Sprint("f", i)}}}).Append(b, wire.V5)
+			b = (&wiretest.SubscribeRequest{ID: i + 1, Filters: []wire.Filter{{Name: fmt.Sprint("f", i)}}}).Append(b, version)
 		}
 		for i := range uint16(50) {
-			b = (&wiretest.UnsubscribeRequest{ID: i + 1, Filters: []string{fmt.Sprint("f", i)}}).Append(b, wire.V5)
+			b = (&wiretest.UnsubscribeRequest{ID: i + 1, Filters: []string{fmt.Sprint("f", i)}}).Append(b, version)
 		}
-		p.send((&wiretest.UnsubscribeRequest{ID: 99, Filters: []string{"a/#/b"}}).Append(b, wire.V5))
+		p.send((&wiretest.UnsubscribeRequest{ID: 99, Filters: []string{"a/#/b"}}).Append(b, version))
 		for _, pt := range []byte{wire.Suback, wire.Unsuback} {
 			for i := range uint16(50) {
-				if id, _, err := wiretest.ParseSuback(pt, wire.V5, p.want(pt)); err != nil || id != i+1 {
+				if id, _, err := wiretest.ParseSuback(pt, version, p.want(pt)); err != nil || id != i+1 {
 					t.Fatalf("got the answer to packet %d (%v), want %d", id, err, i+1)
 				}
 			}

@@ -9,12 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // stalledClients connects n clients that subscribe and then do not read.
 func stalledClients(r *rig, n int, f wire.Filter, expiry uint32) (peers []*peer) {
 	for i := range n {
-		req := v5(fmt.Sprint("c", i))
+		req := r.request(fmt.Sprint("c", i))
 		req.SessionExpiry = expiry
 		p, _ := r.connect(req)
 		p.subscribe(f)
@@ -31,9 +32,13 @@ func distinctBody(client string, size int) string {
 // TestLargeDeliveriesWaitForMemory checks that large deliveries to stalled clients stay
 // within the output budget and that credit returns when memory is freed.
 func TestLargeDeliveriesWaitForMemory(t *testing.T) {
+	wiretest.InBothVersions(t, testLargeDeliveriesWaitForMemory)
+}
+
+func testLargeDeliveriesWaitForMemory(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 30, 256 << 10, 4 << 20
-		r := newRig(t, Limits{OutTotal: limit, WriteTimeout: time.Hour})
+		r := newRigFor(t, version, Limits{OutTotal: limit, WriteTimeout: time.Hour})
 
 		peers := stalledClients(r, clients, wire.Filter{Name: "t", QoS: 1}, 1000)
 		body := string(make([]byte, size))
@@ -90,10 +95,14 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 // TestLargeTransientMessagesWaitForMemory checks the same for transient subscriptions, and
 // that a client that reads is not blocked.
 func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
+	wiretest.InBothVersions(t, testLargeTransientMessagesWaitForMemory)
+}
+
+func testLargeTransientMessagesWaitForMemory(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 30, 256 << 10, 4 << 20
-		r := newRig(t, Limits{OutTotal: limit, WriteTimeout: time.Hour})
-		reader, _ := r.connect(v5("reader"))
+		r := newRigFor(t, version, Limits{OutTotal: limit, WriteTimeout: time.Hour})
+		reader, _ := r.connect(r.request("reader"))
 
 		reader.subscribe(wire.Filter{Name: "x", QoS: 1})
 		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
@@ -138,9 +147,13 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 }
 
 func TestBroadcastIsChargedOnce(t *testing.T) {
+	wiretest.InBothVersions(t, testBroadcastIsChargedOnce)
+}
+
+func testBroadcastIsChargedOnce(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size = 30, 256 << 10
-		r := newRig(t, Limits{OutTotal: 4 * size})
+		r := newRigFor(t, version, Limits{OutTotal: 4 * size})
 
 		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
 		for i := range clients {
@@ -163,9 +176,13 @@ func TestBroadcastIsChargedOnce(t *testing.T) {
 // TestLargeResendWaitsForMemory checks that a resend waits for memory and keeps its packet
 // ID.
 func TestLargeResendWaitsForMemory(t *testing.T) {
+	wiretest.InBothVersions(t, testLargeResendWaitsForMemory)
+}
+
+func testLargeResendWaitsForMemory(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 4 << 20
-		r := newRig(t, Limits{OutTotal: limit})
+		r := newRigFor(t, version, Limits{OutTotal: limit})
 
 		p := r.durable("a", 10)
 		p.subscribe(wire.Filter{Name: "t", QoS: 1})
@@ -177,7 +194,7 @@ func TestLargeResendWaitsForMemory(t *testing.T) {
 		<-r.session("a").detached
 		r.srv.queued.Of(nil).Add(2 * limit)
 		r.session("a").records = map[int64]kernel.Record{0: rec("t", string(make([]byte, 256<<10)), "mq.qos", "1")}
-		req := v5("a")
+		req := r.request("a")
 		req.SessionExpiry = 1000
 		p, _ = r.connect(req)
 		p.quiet()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func sampleResumeState() *resumeState {
@@ -76,7 +77,11 @@ func FuzzDecodeResumeState(f *testing.F) {
 
 // New messages must not overtake the last resend while its record is being read (4.6.0-1).
 func TestNoCreditDuringLastResend(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testNoCreditDuringLastResend)
+}
+
+func testNoCreditDuringLastResend(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	p := r.durable("a", 10)
 	p.subscribe(wire.Filter{Name: "t", QoS: 1})
 	m := r.consumer("a", "t")

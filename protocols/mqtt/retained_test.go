@@ -180,13 +180,17 @@ func TestRetainedProperties(t *testing.T) {
 // 3.3.4-9, 4.9: retained messages keep within the Receive Maximum, and a client
 // that does not acknowledge is still served otherwise.
 func TestRetainedReceiveMaximum(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testRetainedReceiveMaximum)
+}
+
+func testRetainedReceiveMaximum(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	var list []kernel.Retained
 	for i := range 10 {
 		list = append(list, kept(fmt.Sprint("t/", i), "v", "1"))
 	}
 	r.node.retained = map[string][]kernel.Retained{"#": list}
-	req := v5("c")
+	req := r.request("c")
 	req.ReceiveMaximum, req.SessionExpiry = 2, 100
 	p, _ := r.connect(req)
 	p.subscribe(wire.Filter{Name: "#", QoS: 1})
@@ -194,7 +198,7 @@ func TestRetainedReceiveMaximum(t *testing.T) {
 	for n := 2; n < 10; n++ {
 		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp) // nothing else
-		p.send(ackPacket(wire.V5, ids[0]))
+		p.send(ackPacket(version, ids[0]))
 		m := p.wantMessage()
 		if string(m.Topic) != fmt.Sprint("t/", n) {
 			t.Errorf("%d: %s", n, m.Topic)
@@ -202,7 +206,7 @@ func TestRetainedReceiveMaximum(t *testing.T) {
 		ids = append(ids[1:], m.ID)
 	}
 
-	p.send(append(ackPacket(wire.V5, ids[0]), ackPacket(wire.V5, ids[1])...))
+	p.send(append(ackPacket(version, ids[0]), ackPacket(version, ids[1])...))
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 
@@ -228,52 +232,60 @@ func (e *endless) Next(max, bytes int, _ func(int) bool) ([]kernel.Retained, boo
 
 // TestRetainedBackPressure checks that a client that does not read blocks no one and has a
 // small backlog.
-func TestRetainedBackPressure(t *testing.T) { synctest.Test(t, testRetainedBackPressure) }
+func TestRetainedBackPressure(t *testing.T) {
+	wiretest.InBothVersions(t, testRetainedBackPressure)
+}
 
-func testRetainedBackPressure(t *testing.T) {
-	r := newRig(t, Limits{})
-	p, _ := r.connect(v5("c"))
+func testRetainedBackPressure(t *testing.T, version byte) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRigFor(t, version, Limits{})
+		p, _ := r.connect(r.request("c"))
 
-	p.subscribe(wire.Filter{Name: "t", QoS: 0})
-	synctest.Wait() // SUBACK is sent before the subscriber is added
-	r.srv.mu.Lock()
-	var c *conn
-	for c = range r.srv.open {
-	}
-	r.srv.mu.Unlock()
-	e := &endless{}
-	c.out.mu.Lock()
-	c.streams.list = append(c.streams.list, &retainedStream{
-		parent:     c.subscribers["t"],
-		subscriber: &subscriber{conn: c},
-		cursor:     e,
-		more:       true,
+		p.subscribe(wire.Filter{Name: "t", QoS: 0})
+		synctest.Wait() // SUBACK is sent before the subscriber is added
+		r.srv.mu.Lock()
+		var c *conn
+		for c = range r.srv.open {
+		}
+		r.srv.mu.Unlock()
+		e := &endless{}
+		c.out.mu.Lock()
+		c.streams.list = append(c.streams.list, &retainedStream{
+			parent:     c.subscribers["t"],
+			subscriber: &subscriber{conn: c},
+			cursor:     e,
+			more:       true,
+		})
+
+		c.streams.some.Store(true)
+		c.out.mu.Unlock()
+		c.replenish()
+		c.out.mu.Lock()
+		waiting := c.out.backlog()
+		c.out.mu.Unlock()
+
+		if waiting > lowMark+retainedPage*1100 {
+			t.Errorf("backlog of %d bytes is too large", waiting)
+		}
+
+		for range 2000 { // sending continues as the client reads
+			p.wantMessage()
+		}
 	})
-
-	c.streams.some.Store(true)
-	c.out.mu.Unlock()
-	c.replenish()
-	c.out.mu.Lock()
-	waiting := c.out.backlog()
-	c.out.mu.Unlock()
-
-	if waiting > lowMark+retainedPage*1100 {
-		t.Errorf("backlog of %d bytes is too large", waiting)
-	}
-
-	for range 2000 { // sending continues as the client reads
-		p.wantMessage()
-	}
 }
 
 // TestRetainedSuperseded checks that an old retained message is not sent after the message
 // that replaced it.
 func TestRetainedSuperseded(t *testing.T) {
-	r := newRig(t, Limits{})
+	wiretest.InBothVersions(t, testRetainedSuperseded)
+}
+
+func testRetainedSuperseded(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{})
 	r.node.retained = map[string][]kernel.Retained{
 		"#": {kept("a", "old", "1"), kept("b", "old", "1"), kept("c", "old", "1"), kept("d", "old", "1")},
 	}
-	req := v5("c")
+	req := r.request("c")
 	req.ReceiveMaximum = 1
 	p, _ := r.connect(req)
 	p.subscribe(wire.Filter{Name: "#", QoS: 1})
@@ -282,7 +294,7 @@ func TestRetainedSuperseded(t *testing.T) {
 	r.consumer("c", "#").subscriber.Offer(&kernel.TransientMessage{Name: "c", Record: &fresh}, 0) // waits for the window
 	var got []string
 	for id := first.ID; len(got) < 3; {
-		p.send(ackPacket(wire.V5, id))
+		p.send(ackPacket(version, id))
 		m := p.wantMessage()
 		got, id = append(got, string(m.Topic)+"="+string(m.Payload)), m.ID
 	}

@@ -21,13 +21,23 @@ type rig struct {
 	srv  *Server
 	wg   sync.WaitGroup
 	ends []net.Conn
+
+	version byte // of the clients that request and durable describe
 }
 
-func newRig(t testing.TB, l Limits) *rig {
+func newRig(t testing.TB, l Limits) *rig { return newRigFor(t, wire.V5, l) }
+
+// newRigFor returns a rig for a test that runs in both versions. Such a test describes its clients in the terms of MQTT 5,
+// and connect translates them.
+func newRigFor(t testing.TB, version byte, l Limits) *rig {
+	if version == wire.V311 {
+		l.InFlight311 = l.withDefaults().InFlight
+	}
+
 	n := &fakeNode{sessions: map[string]*fakeSession{}}
 	n.counters.Discards = kernel.NewDiscards(zerolog.Nop())
 
-	r := &rig{t: t, node: n, srv: newServer(n, l, zerolog.Nop())}
+	r := &rig{t: t, node: n, srv: newServer(n, l, zerolog.Nop()), version: version}
 	t.Cleanup(func() {
 		for _, c := range r.ends {
 			_ = c.Close()
@@ -68,11 +78,24 @@ func (r *rig) dial() *peer {
 	return &peer{t: r.t, c: a, rd: wire.NewReader(a, 16<<20)}
 }
 
+// request returns the CONNECT of a session that ends with its connection.
+func (r *rig) request(id string) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: r.version, ClientID: id}
+}
+
 // connect dials and connects; it returns the CONNACK.
 func (r *rig) connect(req wiretest.ConnectRequest) (*peer, *wire.ConnectAnswer) {
 	r.t.Helper()
-	p := r.dial()
+	if r.version == wire.V311 {
+		req.Clean = req.SessionExpiry == 0
 
+		// The window is a setting of the server, so all clients of such a test must ask for the same.
+		if window := int(req.ReceiveMaximum); window != 0 && window != r.srv.limits.InFlight311 {
+			r.srv.limits.InFlight311 = window
+		}
+	}
+
+	p := r.dial()
 	p.version = req.Version
 	p.send(req.Append(nil))
 	a, err := wiretest.ParseConnack(req.Version, p.want(wire.Connack))

@@ -109,8 +109,12 @@ func TestTransientSharedEncoding(t *testing.T) {
 // TestTransientSlowSubscriber checks that a full buffer drops QoS 0 and refuses QoS 1
 // messages, and that Writable fires when the client reads again.
 func TestTransientSlowSubscriber(t *testing.T) {
-	r := newRig(t, Limits{SubscriberBuffer: 1 << 16})
-	p, _ := r.connect(v5("a"))
+	wiretest.InBothVersions(t, testTransientSlowSubscriber)
+}
+
+func testTransientSlowSubscriber(t *testing.T, version byte) {
+	r := newRigFor(t, version, Limits{SubscriberBuffer: 1 << 16})
+	p, _ := r.connect(r.request("a"))
 
 	p.subscribe(wire.Filter{Name: "x", QoS: 1})
 	big := string(make([]byte, 1<<10))
@@ -143,7 +147,7 @@ func TestTransientSlowSubscriber(t *testing.T) {
 		taken++
 	}
 
-	if taken < 50 || released > 130 {
+	if taken < 50 || taken > 130 {
 		t.Errorf("%d taken", taken)
 	}
 

@@ -64,7 +64,7 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := harness.Start(t)
+			b := harness.Start(t, "--mqtt-max-in-flight-v3", strconv.Itoa(poisonBacklog))
 			_, ch := b.DialAMQP(t)
 
 			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // onNodeAndFollower runs a test on a single node, then with the subscriber on a follower.
@@ -38,16 +39,20 @@ func wantPadded(t *testing.T, m wire.Message, i int) {
 
 // The subscriber reads nothing until everything is published. Mosquitto delivers all.
 func TestPausedCleanSubscriberLosesNothing(t *testing.T) {
+	wiretest.InBothVersions(t, testPausedCleanSubscriberLosesNothing)
+}
+
+func testPausedCleanSubscriberLosesNothing(t *testing.T, version byte) {
 	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
 		for _, c := range []struct{ first, size, count int }{{8000, 8000, 600}, {1_100_000, 10, 101}, {15 << 20, 10, 101}} {
 			for qos := range byte(2) {
 				topic := name("paused")
-				pub, sub := open(t, pubAt, clean(wire.V5)), open(t, subAt, clean(wire.V311))
+				pub, sub := open(t, pubAt, clean(version)), open(t, subAt, clean(version))
 
 				sub.Subscribe(wire.Filter{Name: topic, QoS: qos})
-				burst := packet(wire.V5, qos, 1, topic, padded(0, c.first))
+				burst := packet(version, qos, 1, topic, padded(0, c.first))
 				for i := 1; i < c.count; i++ {
-					burst = append(burst, packet(wire.V5, qos, uint16(i+1), topic, padded(i, c.size))...)
+					burst = append(burst, packet(version, qos, uint16(i+1), topic, padded(i, c.size))...)
 				}
 				pub.Send(burst)
 				for range c.count * int(qos) {
@@ -68,13 +73,17 @@ func TestPausedCleanSubscriberLosesNothing(t *testing.T) {
 
 func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 	slow.Skip(t)
+	wiretest.InBothVersions(t, testOverflowDisconnectsReliableSubscriber)
+}
+
+func testOverflowDisconnectsReliableSubscriber(t *testing.T, version byte) {
 	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
 		const count = 300
-		req := clean(wire.V5)
+		req := clean(version)
 		req.ReceiveMaximum = 10
-		pub := open(t, pubAt, clean(wire.V5))
+		pub := open(t, pubAt, clean(version))
 		sub := open(t, subAt, req)
-		healthy := open(t, subAt, clean(wire.V5))
+		healthy := open(t, subAt, clean(wire.V5)) // its window holds all messages
 		sub.Subscribe(wire.Filter{Name: "t", QoS: 1})
 		healthy.Subscribe(wire.Filter{Name: "t", QoS: 1})
 		for i := range count {
@@ -89,5 +98,5 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 		wait.AtLeast(t, "the buffered messages to be counted", 1<<20/8000, func() int {
 			return subAt.Discards(t)["slow_subscriber"]
 		})
-	}, "--mqtt-subscriber-buffer", "1MiB")
+	}, "--mqtt-subscriber-buffer", "1MiB", "--mqtt-max-in-flight-v3", "10")
 }

@@ -21,10 +21,14 @@ import (
 // drop repeatedly. The session receives them in order.
 func TestClientsCutOffLoseNothing(t *testing.T) {
 	slow.Skip(t)
+	wiretest.InBothVersions(t, testClientsCutOffLoseNothing)
+}
+
+func testClientsCutOffLoseNothing(t *testing.T, version byte) {
 	const total = 3000
 	topic := name("t")
-	share, session := "$share/churn/"+topic, v5(name("churn"))
-	holder := open(t, shared, v5(name("holder"))) // keeps the group while members come and go
+	share, session := "$share/churn/"+topic, persistent(version, name("churn"))
+	holder := open(t, shared, persistent(version, name("holder"))) // keeps the group while members come and go
 	holder.Subscribe(wire.Filter{Name: share, QoS: 1})
 	open(t, shared, session).Subscribe(wire.Filter{Name: topic, QoS: 1})
 
@@ -60,7 +64,7 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 
 	var clients sync.WaitGroup
 	for i := range 4 {
-		kind, req := "share", func() wiretest.ConnectRequest { return clean(wire.V5) }
+		kind, req := "share", func() wiretest.ConnectRequest { return clean(version) }
 		if i == 3 {
 			kind, req = "session", func() wiretest.ConnectRequest { return session }
 		}
@@ -78,7 +82,7 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 		}
 	})
 
-	pub := open(t, shared, clean(wire.V5))
+	pub := open(t, shared, clean(version))
 	for n := range total {
 		if code := pub.Publish(topic, strconv.Itoa(n)); code != 0 {
 			t.Fatalf("PUBACK 0x%02x, want success", code)
@@ -109,11 +113,11 @@ func life(
 	}
 	defer c.Close()
 
-	p := &peer{wiretest.NewClient(t, c, wire.V5)}
+	p := &peer{wiretest.NewClient(t, c, req.Version)}
 	p.Send(req.Append(nil))
 	if kind == "share" {
 		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: share, QoS: 1}}}
-		p.Send(sub.Append(nil, wire.V5))
+		p.Send(sub.Append(nil, req.Version))
 	}
 
 	reads, lifetime := rnd.IntN(300), time.Duration(50+rnd.IntN(100))*time.Millisecond
@@ -166,7 +170,7 @@ func poll(p *peer, done func() bool) func(yield func(wire.Message) bool) {
 				continue
 			}
 			var m wire.Message
-			if err := m.Parse(wire.V5, first, body); err != nil {
+			if err := m.Parse(p.Version, first, body); err != nil {
 				p.T.Error(err)
 				return
 			}

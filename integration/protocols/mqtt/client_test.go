@@ -27,8 +27,27 @@ func connect(t testing.TB, at harness.Addresses, req wiretest.ConnectRequest) (*
 	return p, a
 }
 
-func v5(id string) wiretest.ConnectRequest {
-	return wiretest.ConnectRequest{Version: wire.V5, ClientID: id, SessionExpiry: 600}
+// persistent returns the CONNECT of a session that outlives its connection.
+func persistent(version byte, id string) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: version, ClientID: id, SessionExpiry: 600}
+}
+
+func v5(id string) wiretest.ConnectRequest { return persistent(wire.V5, id) }
+
+// nodeWithWindow returns a node for a client that asks for a Receive Maximum. MQTT 3 cannot ask, so it gets a node with that setting.
+func nodeWithWindow(t *testing.T, version byte, window int) harness.Addresses {
+	if version == wire.V5 {
+		return shared
+	}
+	return harness.Start(t, "--mqtt-max-in-flight-v3", fmt.Sprint(window)).Addresses
+}
+
+// refusal returns the code of a SUBACK that refuses a filter. MQTT 3 has only one.
+func refusal(version byte, reason wire.Code) byte {
+	if version == wire.V5 {
+		return byte(reason)
+	}
+	return byte(wire.UnspecifiedError)
 }
 
 func clean(version byte) wiretest.ConnectRequest {

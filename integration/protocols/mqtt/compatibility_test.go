@@ -41,6 +41,24 @@ func TestMQTT31(t *testing.T) {
 	p.WantMessages(true, "queued")
 }
 
+// Dart's mqtt_client speaks MQTT 3.1, and many Flutter applications set a will's QoS but no will. Later versions forbid
+// that (MQTT-3.1.2-11).
+func TestOnlyMQTT31IgnoresTheFlagsOfAMissingWill(t *testing.T) {
+	for _, flags := range []string{"\x0a", "\x12", "\x1a", "\x22"} {
+		rest := flags + "\x00\x3c" + wiretest.Text(name("app"))
+
+		legacy, connack := connectRaw(t, "\x00\x06MQIsdp\x03"+rest)
+		if connack[1] != 0 {
+			t.Errorf("flags %#x: got return code %d, want 0", flags, connack[1])
+		}
+		legacy.Ping()
+
+		current := dial(t, shared)
+		current.SendRaw(wiretest.Packet(wire.Connect<<4, "\x00\x04MQTT\x04"+rest))
+		current.WantEnd(0)
+	}
+}
+
 func TestEmptyUserNameIsAnonymous(t *testing.T) {
 	for name, body := range map[string]string{
 		"user":              "\x00\x04MQTT\x04\x82\x00\x3c\x00\x00\x00\x00",
@@ -144,17 +162,22 @@ func TestRetainedValuePrecedesNewerMessages(t *testing.T) {
 
 // 3.3.1-6, 4.1: pending retained messages are session state.
 func TestRetainedDeliveryResumesWithSession(t *testing.T) {
-	publisher := open(t, shared, clean(wire.V5))
+	wiretest.InBothVersions(t, testRetainedDeliveryResumesWithSession)
+}
+
+func testRetainedDeliveryResumesWithSession(t *testing.T, version byte) {
+	at := nodeWithWindow(t, version, 1)
+	publisher := open(t, at, clean(version))
 	for _, name := range series(0, 5) {
 		publisher.retain(1, "resumes/"+name, name)
 		defer publisher.retain(1, "resumes/"+name, "")
 	}
 
-	req := v5("retained-resumes")
+	req := persistent(version, "retained-resumes")
 	req.ReceiveMaximum = 1
 	req.SessionExpiry = 60
 	req.Clean = false
-	p := open(t, shared, req)
+	p := open(t, at, req)
 	p.Subscribe(wire.Filter{Name: "resumes/#", QoS: 1})
 	all := series(0, 5)
 
@@ -162,20 +185,26 @@ func TestRetainedDeliveryResumesWithSession(t *testing.T) {
 	p.WantMessages(false, all[1])
 	p.Disconnect()
 	publisher.Publish("resumes/"+all[4], "newer")
-	p = open(t, shared, req)
+	p = open(t, at, req)
 	p.WantMessages(true, append(all[1:], "newer")...)
 	p.Ping()
 }
 
 // 3.8.4-3: replacing a subscription does not interrupt the flow of messages.
 func TestResubscribeKeepsQueuedMessages(t *testing.T) {
+	wiretest.InBothVersions(t, testResubscribeKeepsQueuedMessages)
+}
+
+func testResubscribeKeepsQueuedMessages(t *testing.T, version byte) {
+	at := nodeWithWindow(t, version, 1)
 	for _, expiry := range []uint32{0, 60} {
 		topic := fmt.Sprint("resubscribe/", expiry)
-		req := v5(topic)
+		req := persistent(version, topic)
 		req.ReceiveMaximum, req.SessionExpiry = 1, expiry
-		p := open(t, shared, req)
+		req.Clean = expiry == 0
+		p := open(t, at, req)
 		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
-		publisher := open(t, shared, clean(wire.V5))
+		publisher := open(t, at, clean(version))
 		all := series(0, 5)
 		for _, payload := range all {
 			publisher.Publish(topic, payload)
@@ -194,10 +223,13 @@ func TestResubscribeKeepsQueuedMessages(t *testing.T) {
 func TestIdleConnectionWakesUp(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+	wiretest.InBothVersions(t, testIdleConnectionWakesUp)
+}
 
-	req := v5("idle")
+func testIdleConnectionWakesUp(t *testing.T, version byte) {
+	req := persistent(version, name("idle"))
 	req.KeepAlive = 2
-	p, publisher := open(t, shared, req), open(t, shared, clean(wire.V5))
+	p, publisher := open(t, shared, req), open(t, shared, clean(version))
 	p.Subscribe(wire.Filter{Name: "idle/t", QoS: 1})
 	idle := func() {
 		must(t, p.SetReadDeadline(time.Now().Add(700*time.Millisecond)))

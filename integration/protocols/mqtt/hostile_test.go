@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // heap returns the heap in use, including the in-process node.
@@ -26,9 +27,13 @@ func heap() int64 {
 // An announced packet length allocates no memory until the data arrives, before or after
 // CONNECT.
 func TestAnnouncedLengths(t *testing.T) {
+	wiretest.InBothVersions(t, testAnnouncedLengths)
+}
+
+func testAnnouncedLengths(t *testing.T, version byte) {
 	n := inProcess(t, mqtt.Limits{})
 	topic := name("t")
-	sub := open(t, n, clean(wire.V5))
+	sub := open(t, n, clean(version))
 	sub.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	before := heap()
 	for range 100 {
@@ -40,11 +45,11 @@ func TestAnnouncedLengths(t *testing.T) {
 	}
 
 	for range 100 {
-		p := open(t, n, clean(wire.V5))
+		p := open(t, n, clean(version))
 		p.Send([]byte{0x32, 0xF0, 0xFF, 0xFF, 0x07, 0, 1, 't', 0, 1}) // 16 MiB of PUBLISH to come
 	}
 
-	open(t, n, clean(wire.V5)).Publish(topic, "x")
+	open(t, n, clean(version)).Publish(topic, "x")
 	sub.WantMessages(true, "x")
 	if grown := heap() - before; grown > 20<<20 {
 		t.Errorf("heap grew by %d bytes", grown)
@@ -89,15 +94,19 @@ func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 // A stalled subscriber uses bounded memory and does not block other clients.
 func TestSubscriberThatDoesNotRead(t *testing.T) {
 	slow.Skip(t)
+	wiretest.InBothVersions(t, testSubscriberThatDoesNotRead)
+}
+
+func testSubscriberThatDoesNotRead(t *testing.T, version byte) {
 	n := inProcess(t, mqtt.Limits{})
 	topic := name("t")
-	stuck := open(t, n, clean(wire.V5))
+	stuck := open(t, n, clean(version))
 	stuck.Subscribe(wire.Filter{Name: topic, QoS: 0})
-	held := open(t, n, v5(name("held")))
+	held := open(t, n, persistent(version, name("held")))
 	held.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	good := open(t, n, clean(wire.V5))
+	good := open(t, n, clean(version))
 	good.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	pub := open(t, n, clean(wire.V5))
+	pub := open(t, n, clean(version))
 	payload := string(bytes.Repeat([]byte("x"), 100_000))
 	before := heap()
 	for range 300 {
@@ -119,9 +128,13 @@ func TestSubscriberThatDoesNotRead(t *testing.T) {
 // the session, nor its messages.
 func TestTakeoverStorm(t *testing.T) {
 	slow.Skip(t)
-	req, topic := v5(name("storm")), name("t")
+	wiretest.InBothVersions(t, testTakeoverStorm)
+}
+
+func testTakeoverStorm(t *testing.T, version byte) {
+	req, topic := persistent(version, name("storm")), name("t")
 	open(t, shared, req).Subscribe(wire.Filter{Name: topic, QoS: 1})
-	pub := open(t, shared, clean(wire.V5))
+	pub := open(t, shared, clean(version))
 	var storm sync.WaitGroup
 	for range 4 {
 		storm.Go(func() {

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // longest pads prefix to the longest string that MQTT can carry.
@@ -31,6 +32,10 @@ func (p *peer) mustSubscribe(filter string, qos byte) {
 
 func TestLongestNamesSurviveRestart(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testLongestNamesSurviveRestart)
+}
+
+func testLongestNamesSurviveRestart(t *testing.T, version byte) {
 	b := harness.Start(t)
 
 	exact := longest("exact/")
@@ -39,14 +44,14 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 	last := longest("will/")
 	wildcard, share := longest("wild/")[:65533]+"/#", longest("$share/g/shared/")
 	topics := []string{exact, wildcard[:65534] + "a", strings.TrimPrefix(share, "$share/g/")}
-	session := v5(strings.Repeat("c", 8192))
+	session := persistent(version, strings.Repeat("c", 8192))
 	p := open(t, b.Addresses, session)
 
 	for _, filter := range []string{exact, wildcard, share} {
 		p.mustSubscribe(filter, 1)
 	}
 	p.Disconnect()
-	device := v5("device")
+	device := persistent(version, "device")
 	device.Will = &wire.Will{Topic: last, Payload: bytes.Repeat([]byte("w"), 65535), QoS: 1, Retain: true}
 	pub := open(t, b.Addresses, device)
 	pub.retain(1, kept, "small")
@@ -69,17 +74,17 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 		}
 	}
 
-	if codes := p.Unsubscribe(exact, wildcard, share); !bytes.Equal(codes, []byte{0, 0, 0}) {
+	if codes := p.Unsubscribe(exact, wildcard, share); version == wire.V5 && !bytes.Equal(codes, []byte{0, 0, 0}) {
 		t.Errorf("UNSUBACK: got % x, want 00 00 00", codes)
 	}
 
-	fresh := open(t, b.Addresses, clean(wire.V5))
+	fresh := open(t, b.Addresses, clean(version))
 	fresh.mustSubscribe(kept, 1)
 	fresh.wantOn(kept, "small")
 
 	fresh.mustSubscribe(last, 1)
 	fresh.wantOn(last, string(device.Will.Payload))
-	open(t, b.Addresses, clean(wire.V5)).retain(1, kept, "")
+	open(t, b.Addresses, clean(version)).retain(1, kept, "")
 	fresh.wantOn(kept, "")
 
 	fresh.mustSubscribe("cleared/#", 1)
@@ -90,6 +95,10 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 func TestTenThousandSubscriptions(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+	wiretest.InBothVersions(t, testTenThousandSubscriptions)
+}
+
+func testTenThousandSubscriptions(t *testing.T, version byte) {
 	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
 		const n = 10_000
 		filters := make([]wire.Filter, n)
@@ -102,7 +111,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 
 		// One request changes all filters and shows no progress. It takes seconds on an idle machine.
 		const bulkTimeout = 6 * harness.Timeout
-		p := open(t, subAt, v5("many"))
+		p := open(t, subAt, persistent(version, "many"))
 		p.Timeout = bulkTimeout
 		for i, code := range p.Subscribe(filters...) {
 			if code != filters[i].QoS {
@@ -113,7 +122,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		p.Disconnect()
 		pub := open(t, pubAt, clean(wire.V5))
 		pub.Publish("many/9990/a", "queued")
-		p = open(t, subAt, v5("many"))
+		p = open(t, subAt, persistent(version, "many"))
 		p.Timeout = bulkTimeout
 		p.wantOn("many/9990/a", "queued")
 
@@ -126,7 +135,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		want := make([]byte, n+1)
 		want[1] = byte(wire.NoSubscriptionExisted)
 
-		if codes := p.Unsubscribe(names...); !bytes.Equal(codes, want) {
+		if codes := p.Unsubscribe(names...); version == wire.V5 && !bytes.Equal(codes, want) {
 			t.Errorf("UNSUBACK: got % .20x, want success except for the repeated filter", codes)
 		}
 		if code := pub.Publish("many/9990/a", "late"); code != 0x10 {

@@ -18,29 +18,39 @@ type orderCase struct {
 	topic string                  // prefix of the case's topics
 }
 
-// TestOrder runs the order rules for persistent and clean sessions of both versions, on one node
-// and across nodes.
+type orderRule struct {
+	name       string
+	run        func(*testing.T, orderCase)
+	persistent bool // only for persistent sessions
+}
+
 func TestOrder(t *testing.T) {
 	t.Parallel()
-	cases := []struct {
-		name           string
-		run            func(*testing.T, orderCase)
-		v5, persistent bool // only for these
-	}{
+	testOrderRules(t, []orderRule{
 		{name: "overlapping filters never step back", run: testOverlappingFilters},
 		{name: "subscriptions with different QoS", run: testMixedSubscriptions},
 		{name: "messages with different QoS", run: testMixedMessages},
 		{name: "pipelined requests are answered in order", run: testPipelinedSubscribes},
 		{name: "QoS 0 is not queued offline", run: testQoS0Offline, persistent: true},
-		{name: "QoS 0 overtakes an exhausted window", run: testQoS0Overtakes, v5: true},
-		{name: "QoS 0 overtakes retained messages of other topics", run: testQoS0AndRetained, v5: true},
-		{name: "unsent messages have no DUP", run: testUnsentHaveNoDup, v5: true, persistent: true},
-	}
+	}, "--mqtt-max-in-flight-v3", "1024") // as in MQTT 5; QoS 0 may overtake once the window is full
+}
+
+func TestOrderWithAFullWindow(t *testing.T) {
+	t.Parallel()
+	testOrderRules(t, []orderRule{
+		{name: "QoS 0 overtakes an exhausted window", run: testQoS0Overtakes},
+		{name: "QoS 0 overtakes retained messages of other topics", run: testQoS0AndRetained},
+		{name: "unsent messages have no DUP", run: testUnsentHaveNoDup, persistent: true},
+	}, "--mqtt-max-in-flight-v3", "1")
+}
+
+// testOrderRules checks rules for persistent and clean sessions of both versions, on one node and across nodes.
+func testOrderRules(t *testing.T, rules []orderRule, args ...string) {
 	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
-		for _, c := range cases {
+		for _, c := range rules {
 			for _, version := range []byte{wire.V311, wire.V5} {
 				for _, persistent := range []bool{false, true} {
-					if c.v5 && version != wire.V5 || c.persistent && !persistent {
+					if c.persistent && !persistent {
 						continue
 					}
 					t.Run(fmt.Sprintf("%s/level=%d/persistent=%t", c.name, version, persistent), func(t *testing.T) {
@@ -54,7 +64,7 @@ func TestOrder(t *testing.T) {
 				}
 			}
 		}
-	})
+	}, args...)
 }
 
 // inOrder reads n messages, completes their flows and returns their payloads as numbers.

@@ -67,15 +67,19 @@ func TestSessionAndSubscriptionLimitsFromTheAPI(t *testing.T) {
 
 func TestQueueQoS0KeepsMessagesForOfflineSessions(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testQueueQoS0KeepsMessagesForOfflineSessions)
+}
+
+func testQueueQoS0KeepsMessagesForOfflineSessions(t *testing.T, version byte) {
 	b := harness.Start(t, "--mqtt-queue-qos0")
-	p := open(t, b.Addresses, v5("device"))
+	p := open(t, b.Addresses, persistent(version, "device"))
 
 	p.mustSubscribe("cmd", 1)
 	p.Disconnect()
-	pub := open(t, b.Addresses, clean(wire.V5))
-	pub.Send(packet(wire.V5, 0, 0, "cmd", "zero"))
+	pub := open(t, b.Addresses, clean(version))
+	pub.Send(packet(version, 0, 0, "cmd", "zero"))
 	pub.Publish("cmd", "one")
-	open(t, b.Addresses, v5("device")).WantMessages(false, "zero", "one")
+	open(t, b.Addresses, persistent(version, "device")).WantMessages(false, "zero", "one")
 }
 
 func TestMQTT3ClientsCanGetACopyForEachFilter(t *testing.T) {

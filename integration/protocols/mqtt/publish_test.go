@@ -141,16 +141,21 @@ func TestTopicAlias(t *testing.T) {
 
 // 3.3.4-7, -10: the client's Receive Maximum.
 func TestReceiveMaximum(t *testing.T) {
+	wiretest.InBothVersions(t, testReceiveMaximum)
+}
+
+func testReceiveMaximum(t *testing.T, version byte) {
+	at := nodeWithWindow(t, version, 3)
 	topic := name("t")
-	req := v5(name("three"))
+	req := persistent(version, name("three"))
 	req.ReceiveMaximum = 3
-	p := open(t, shared, req)
+	p := open(t, at, req)
 	var filters []wire.Filter
 	for i := range 5 {
 		filters = append(filters, wire.Filter{Name: fmt.Sprintf("%s/%d", topic, i), QoS: 1})
 	}
 	p.Subscribe(filters...)
-	pub := open(t, shared, clean(wire.V5))
+	pub := open(t, at, clean(version))
 	sent := map[string]bool{}
 	for i := range 60 {
 		s := fmt.Sprint(i)
@@ -279,13 +284,17 @@ func TestAcrossAMQP(t *testing.T) {
 // Messages up to the maximum packet size arrive in order on durable and non-durable
 // subscriptions.
 func TestLargeMessages(t *testing.T) {
+	wiretest.InBothVersions(t, testLargeMessages)
+}
+
+func testLargeMessages(t *testing.T, version byte) {
 	topic := name("t")
-	live, durable := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("c")))
+	live, durable := open(t, shared, clean(version)), open(t, shared, persistent(version, name("c")))
 
 	for _, p := range []*peer{live, durable} {
 		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	}
-	pub := open(t, shared, clean(wire.V5))
+	pub := open(t, shared, clean(version))
 	for i, size := range []int{10, 1 << 20, 10, 8 << 20, 10} {
 		payload := strings.Repeat(fmt.Sprint(i), size)
 		if code := pub.Publish(topic, payload); code != 0 {
@@ -300,6 +309,6 @@ func TestLargeMessages(t *testing.T) {
 		}
 	}
 
-	pub.Send(packet(wire.V5, 1, 1, topic, strings.Repeat("x", 16<<20))[:1<<10])
+	pub.Send(packet(version, 1, 1, topic, strings.Repeat("x", 16<<20))[:1<<10])
 	pub.WantEnd(wire.PacketTooLarge)
 }

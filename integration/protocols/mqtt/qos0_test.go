@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // wantPayloads reads the next messages and acknowledges them.
@@ -63,12 +64,16 @@ func TestQoS0ReachesIdleSessionsWithoutBeingStored(t *testing.T) {
 func TestRetainedQoS0ValuesShareCommits(t *testing.T) {
 	harness.SingleNode(t, "a cluster commits each retained value")
 	t.Parallel()
+	wiretest.InBothVersions(t, testRetainedQoS0ValuesShareCommits)
+}
+
+func testRetainedQoS0ValuesShareCommits(t *testing.T, version byte) {
 	b := harness.Start(t)
-	pub := open(t, b.Addresses, clean(wire.V311))
+	pub := open(t, b.Addresses, clean(version))
 
 	wantRetained := func(want string) {
 		t.Helper()
-		sub := open(t, b.Addresses, clean(wire.V5))
+		sub := open(t, b.Addresses, clean(version))
 		sub.Subscribe(wire.Filter{Name: "state"})
 		if want != "" {
 			sub.wantPayloads(want)
@@ -89,7 +94,7 @@ func TestRetainedQoS0ValuesShareCommits(t *testing.T) {
 	wantRetained(strconv.Itoa(count - 1))
 
 	pub.retain(0, "state", "older")
-	open(t, b.Addresses, clean(wire.V5)).retain(1, "state", "newer")
+	open(t, b.Addresses, clean(version)).retain(1, "state", "newer")
 	wantRetained("newer")
 
 	pub.retain(0, "state", "deleted")

@@ -5,20 +5,25 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // 3.8.4, 4.4.0-1: a retained message is sent at the lower QoS and redelivered with the
 // same packet ID and DUP. A QoS 2 flow resumes at its last step.
 func TestRetainedRedelivery(t *testing.T) {
+	wiretest.InBothVersions(t, testRetainedRedelivery)
+}
+
+func testRetainedRedelivery(t *testing.T, version byte) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		base := name("again")
-		p := open(t, at, clean(wire.V5))
+		p := open(t, at, clean(version))
 
 		for i, topic := range []string{"/0", "/1", "/2", "/acked", "/received", "/done"} {
 			p.retain(min(byte(i), 2), base+topic, topic)
 		}
 		id := name("client")
-		q := open(t, at, v5(id))
+		q := open(t, at, persistent(version, id))
 		q.SubscribeID(7, wire.Filter{Name: base + "/+", QoS: 2})
 		ids := map[string]uint16{}
 		for range 6 {
@@ -46,7 +51,7 @@ func TestRetainedRedelivery(t *testing.T) {
 		q.Ping()
 		for range 2 {
 			_ = q.Close()
-			q = open(t, at, v5(id))
+			q = open(t, at, persistent(version, id))
 
 			left := map[string]bool{"/1": true, "/2": true, "/received": true, "pubrel": true}
 			for len(left) > 0 {
@@ -59,7 +64,7 @@ func TestRetainedRedelivery(t *testing.T) {
 					}
 					delete(left, string(m.Payload))
 				case wire.Pubrel:
-					if i, _, _ := wire.ParseAck(wire.Pubrel, wire.V5, body); i != ids["/acked"] {
+					if i, _, _ := wire.ParseAck(wire.Pubrel, version, body); i != ids["/acked"] {
 						t.Errorf("PUBREL for unexpected ID %d", i)
 					}
 					delete(left, "pubrel")
@@ -80,21 +85,25 @@ func TestRetainedRedelivery(t *testing.T) {
 
 		q.Ping()
 		_ = q.Close()
-		q = open(t, at, v5(id))
+		q = open(t, at, persistent(version, id))
 		q.Ping()
 	})
 }
 
 // A replaced retained message is not redelivered; its replacement arrives normally.
 func TestRetainedChangedMeanwhile(t *testing.T) {
+	wiretest.InBothVersions(t, testRetainedChangedMeanwhile)
+}
+
+func testRetainedChangedMeanwhile(t *testing.T, version byte) {
 	base := name("changed")
-	p := open(t, shared, clean(wire.V5))
+	p := open(t, shared, clean(version))
 
 	for i, topic := range []string{"/1", "/2", "/gone"} {
 		p.retain(min(byte(i+1), 2), base+topic, "old")
 	}
 	id := name("client")
-	q := open(t, shared, v5(id))
+	q := open(t, shared, persistent(version, id))
 	q.Subscribe(wire.Filter{Name: base + "/+", QoS: 2})
 	ids := map[string]uint16{}
 	for range 3 {
@@ -106,7 +115,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 	p.retain(1, base+"/1", "new")
 	p.retain(1, base+"/2", "new")
 	p.retain(1, base+"/gone", "")
-	q = open(t, shared, v5(id))
+	q = open(t, shared, persistent(version, id))
 	released, news := map[uint16]bool{}, 0
 	for len(released) < 2 || news < 3 {
 		switch first, body := q.Next(); first >> 4 {
@@ -118,7 +127,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 			}
 			news++
 		case wire.Pubrel:
-			n, _, _ := wire.ParseAck(wire.Pubrel, wire.V5, body)
+			n, _, _ := wire.ParseAck(wire.Pubrel, version, body)
 			released[n] = true
 			q.ack(wire.Pubcomp, n, wire.PacketIDNotFound)
 		default:
@@ -135,10 +144,14 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 // TestRetainedFlowSurvivesKill: an identifier of QoS 2 is not free before PUBCOMP,
 // although the node was killed, and the flow goes on with PUBREL.
 func TestRetainedFlowSurvivesKill(t *testing.T) {
+	wiretest.InBothVersions(t, testRetainedFlowSurvivesKill)
+}
+
+func testRetainedFlowSurvivesKill(t *testing.T, version byte) {
 	n := harness.Start(t)
-	open(t, n.Addresses, clean(wire.V5)).retain(2, "kept", "x")
+	open(t, n.Addresses, clean(version)).retain(2, "kept", "x")
 	id := name("client")
-	q := open(t, n.Addresses, v5(id))
+	q := open(t, n.Addresses, persistent(version, id))
 	q.Subscribe(wire.Filter{Name: "kept", QoS: 2})
 	m := q.Message()
 
@@ -149,19 +162,19 @@ func TestRetainedFlowSurvivesKill(t *testing.T) {
 	n.Kill()
 	n.Run()
 	for range 2 {
-		q = open(t, n.Addresses, v5(id))
-		if got, _, _ := wire.ParseAck(wire.Pubrel, wire.V5, q.Want(wire.Pubrel)); got != m.ID {
+		q = open(t, n.Addresses, persistent(version, id))
+		if got, _, _ := wire.ParseAck(wire.Pubrel, version, q.Want(wire.Pubrel)); got != m.ID {
 			t.Errorf("PUBREL %d, want %d", got, m.ID)
 		}
 		_ = q.Close()
 	}
 
-	q = open(t, n.Addresses, v5(id))
+	q = open(t, n.Addresses, persistent(version, id))
 	q.Want(wire.Pubrel)
 	q.ack(wire.Pubcomp, m.ID, wire.Success)
 	q.Ping()
 	_ = q.Close()
-	q = open(t, n.Addresses, v5(id))
+	q = open(t, n.Addresses, persistent(version, id))
 	q.Ping()
 }
 

@@ -327,8 +327,12 @@ func (p *peer) wantFresh(topics ...string) {
 
 // Acked updates and deletions of retained messages survive SIGKILL and checkpoints.
 func TestRetainedSurvivesKill(t *testing.T) {
+	wiretest.InBothVersions(t, testRetainedSurvivesKill)
+}
+
+func testRetainedSurvivesKill(t *testing.T, version byte) {
 	n := harness.Start(t)
-	p := open(t, n.Addresses, clean(wire.V5))
+	p := open(t, n.Addresses, clean(version))
 
 	const count = 200
 	for i := range count {
@@ -345,7 +349,7 @@ func TestRetainedSurvivesKill(t *testing.T) {
 		}
 
 		n.Run()
-		q := open(t, n.Addresses, clean(wire.V5))
+		q := open(t, n.Addresses, clean(version))
 		q.Subscribe(wire.Filter{Name: "#", QoS: 1})
 		var want []string
 		for i := count - 50; i < count; i++ {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func withID(id string) []byte { return wire.AppendUser(nil, "x-deduplication-id", id) }
@@ -122,6 +123,10 @@ func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 
 // A binding with options gets an append of its own, so a crash can fall between two appends to one data group.
 func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
+	wiretest.InBothVersions(t, testResentQoS2PublishIsStoredOnceThroughBindingOptions)
+}
+
+func testResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T, version byte) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 
@@ -141,9 +146,9 @@ func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
 		if queue != "" {
 			must(t, ch.QueueBind(queue, "dev/state", "amq.topic", false, options[queue]))
 		}
-		p := open(t, b.Addresses, v5("device"))
+		p := open(t, b.Addresses, persistent(version, "device"))
 
-		p.Send(packet(wire.V5, 2, 1, "dev/state", "on"))
+		p.Send(packet(version, 2, 1, "dev/state", "on"))
 		p.Want(wire.Pubrec)
 		b.Kill()
 		b.Run()

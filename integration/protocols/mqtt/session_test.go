@@ -126,11 +126,15 @@ func TestDisconnectShortensExpiry(t *testing.T) {
 
 // 3.1.4-3: takeover sends DISCONNECT to the old connection and keeps the session.
 func TestTakeover(t *testing.T) {
-	req := v5(name("taken"))
+	wiretest.InBothVersions(t, testTakeover)
+}
+
+func testTakeover(t *testing.T, version byte) {
+	req := persistent(version, name("taken"))
 	topic := name("t")
 	p := open(t, shared, req)
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	open(t, shared, clean(wire.V5)).Publish(topic, "held")
+	open(t, shared, clean(version)).Publish(topic, "held")
 	p.WantMessages(false, "held")
 
 	for range 10 {
@@ -149,12 +153,17 @@ func TestTakeover(t *testing.T) {
 // 4.4.0-1, 4.6.0-1: unacked messages are resent only on reconnect, in order and with
 // DUP.
 func TestRedelivery(t *testing.T) {
-	req := v5(name("again"))
+	wiretest.InBothVersions(t, testRedelivery)
+}
+
+func testRedelivery(t *testing.T, version byte) {
+	at := nodeWithWindow(t, version, 10)
+	req := persistent(version, name("again"))
 	req.ReceiveMaximum = 10
 	topic := name("t")
-	p := open(t, shared, req)
+	p := open(t, at, req)
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	pub := open(t, shared, clean(wire.V5))
+	pub := open(t, at, clean(version))
 
 	for _, s := range series(0, 20) {
 		pub.Publish(topic, s)
@@ -168,7 +177,7 @@ func TestRedelivery(t *testing.T) {
 	p.WantMessages(false, series(10, 13)...)
 	p.Ping()
 	_ = p.Close()
-	p = open(t, shared, req)
+	p = open(t, at, req)
 	want := append([]string{"2", "3"}, append(series(5, 13), series(13, 20)...)...)
 	for i, s := range want {
 		m := p.Message()
@@ -273,11 +282,15 @@ func TestRestart(t *testing.T) {
 // 3.1.2.10: one and a half times the keep alive, then the will.
 func TestKeepAlive(t *testing.T) {
 	slow.Skip(t)
+	wiretest.InBothVersions(t, testKeepAlive)
+}
+
+func testKeepAlive(t *testing.T, version byte) {
 	topic := name("will")
-	watch := open(t, shared, clean(wire.V5))
+	watch := open(t, shared, clean(version))
 
 	watch.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	req := clean(wire.V5)
+	req := clean(version)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
 	begin := time.Now()
@@ -294,6 +307,10 @@ func TestKeepAlive(t *testing.T) {
 // 3.1.3.2: a lost connection or DISCONNECT 0x04 publishes the will with its properties,
 // also to offline sessions. A normal DISCONNECT does not.
 func TestWill(t *testing.T) {
+	wiretest.InBothVersions(t, testWill)
+}
+
+func testWill(t *testing.T, version byte) {
 	topic := name("will")
 	away := v5(name("away"))
 	p := open(t, shared, away)
@@ -308,13 +325,16 @@ func TestWill(t *testing.T) {
 	section = wire.AppendText(section, wire.PropCorrelationData, "c\x00")
 	section = wire.AppendUser(wire.AppendUser(section, "b", "1"), "a", "2")
 	willed := func() *peer {
-		req := clean(wire.V5)
+		req := clean(version)
 		req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
 		req.Will.RawProperties = section
 		return open(t, shared, req)
 	}
 
-	const shown = "1:1 3:text/x 8:re 9:c\x00 b=1 a=2"
+	shown := ""
+	if version == wire.V5 {
+		shown = "1:1 3:text/x 8:re 9:c\x00 b=1 a=2"
+	}
 	willed().Disconnect()
 	_ = willed().Close()
 	if m := watch.WantMessages(true, "gone")[0]; props(t, m) != shown || m.Retain || m.QoS != 1 {
@@ -322,7 +342,7 @@ func TestWill(t *testing.T) {
 	}
 
 	q := willed()
-	q.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
+	q.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, "")) // malformed in MQTT 3, with the same effect
 	q.WantEnd(0)
 	watch.WantMessages(true, "gone")
 
@@ -381,19 +401,23 @@ func TestMaximumPacketSizeOut(t *testing.T) {
 
 // An acknowledgement counts although DISCONNECT comes right behind it.
 func TestAckThenDisconnect(t *testing.T) {
-	req, topic := v5(name("last")), name("t")
+	wiretest.InBothVersions(t, testAckThenDisconnect)
+}
+
+func testAckThenDisconnect(t *testing.T, version byte) {
+	req, topic := persistent(version, name("last")), name("t")
 	p := open(t, shared, req)
 
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	pub := open(t, shared, clean(wire.V5))
+	pub := open(t, shared, clean(version))
 	for _, s := range series(0, 5) {
 		pub.Publish(topic, s)
 	}
 	var last []byte
 	for _, m := range p.WantMessages(false, series(0, 5)...) {
-		last = wire.AppendAck(last, wire.Puback, wire.V5, m.ID, wire.Success)
+		last = wire.AppendAck(last, wire.Puback, version, m.ID, wire.Success)
 	}
-	p.Send(wire.AppendDisconnect(last, wire.V5, wire.Success, ""))
+	p.Send(wire.AppendDisconnect(last, version, wire.Success, ""))
 
 	p.WantEnd(0)
 	open(t, shared, req).Ping()

@@ -17,6 +17,10 @@ func splitWords(s string) []string { return strings.Fields(s) }
 
 // 4.7: filter matching for durable and non-durable subscriptions.
 func TestFiltersMatchNames(t *testing.T) {
+	wiretest.InBothVersions(t, testFiltersMatchNames)
+}
+
+func testFiltersMatchNames(t *testing.T, version byte) {
 	root := name("f")
 	cases := map[string]string{ // filter: names it matches
 		"R/a":     "R/a",
@@ -33,14 +37,14 @@ func TestFiltersMatchNames(t *testing.T) {
 	published := splitWords("R R/a R/a/b R/ R//a /R x/R $R/a $x/R x/R/sys $x/R/sys")
 	for _, durable := range []bool{false, true} {
 		for filter, matches := range cases {
-			req := clean(wire.V5)
+			req := clean(version)
 			if durable {
-				req = v5(name("c"))
+				req = persistent(version, name("c"))
 			}
 			p := open(t, shared, req)
 			r := name(root)
 			p.Subscribe(wire.Filter{Name: strings.ReplaceAll(filter, "R", r), QoS: 1})
-			pub := open(t, shared, clean(wire.V5))
+			pub := open(t, shared, clean(version))
 
 			for _, n := range published {
 				pub.Publish(strings.ReplaceAll(n, "R", r), n)
@@ -171,13 +175,18 @@ func TestSharedSubscription(t *testing.T) {
 
 // $queue/q consumes from an existing queue and never creates one.
 func TestQueueAddress(t *testing.T) {
-	queue := name("queue")
-	p := open(t, shared, v5(name("c")))
+	wiretest.InBothVersions(t, testQueueAddress)
+}
 
-	p.Send((&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$queue/" + queue, QoS: 1}}}).Append(nil, wire.V5))
+func testQueueAddress(t *testing.T, version byte) {
+	queue := name("queue")
+	p := open(t, shared, persistent(version, name("c")))
+
+	p.Send((&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$queue/" + queue, QoS: 1}}}).Append(nil, version))
 	body := p.Want(wire.Suback)
-	if !strings.Contains(string(body), queue) || body[len(body)-1] != 0x80 {
-		t.Errorf("SUBACK %q, want 0x80 naming the queue", body)
+	lacksReason := version == wire.V5 && !strings.Contains(string(body), queue)
+	if lacksReason || body[len(body)-1] != 0x80 {
+		t.Errorf("SUBACK %q, want 0x80, in MQTT 5 with the queue's name", body)
 	}
 
 	_, ch := shared.DialAMQP(t)
@@ -202,13 +211,17 @@ func TestQueueAddress(t *testing.T) {
 
 // 3.10.4: in-flight messages can be acked after UNSUBSCRIBE.
 func TestUnsubscribeWithMessagesInFlight(t *testing.T) {
+	wiretest.InBothVersions(t, testUnsubscribeWithMessagesInFlight)
+}
+
+func testUnsubscribeWithMessagesInFlight(t *testing.T, version byte) {
 	topic := name("t")
-	p := open(t, shared, v5(name("c")))
+	p := open(t, shared, persistent(version, name("c")))
 
 	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	open(t, shared, clean(wire.V5)).Publish(topic, "1")
+	open(t, shared, clean(version)).Publish(topic, "1")
 	m := p.WantMessages(false, "1")[0]
-	if got := p.Unsubscribe(topic); !slices.Equal(got, []byte{0}) {
+	if got := p.Unsubscribe(topic); version == wire.V5 && !slices.Equal(got, []byte{0}) {
 		t.Errorf("UNSUBACK % x, want 00", got)
 	}
 
@@ -217,6 +230,10 @@ func TestUnsubscribeWithMessagesInFlight(t *testing.T) {
 }
 
 func TestOnlyFiltersThatOverlapAreLimited(t *testing.T) {
+	wiretest.InBothVersions(t, testOnlyFiltersThatOverlapAreLimited)
+}
+
+func testOnlyFiltersThatOverlapAreLimited(t *testing.T, version byte) {
 	const limit = 64
 	root := name("overlap")
 	var overlapping, disjoint []wire.Filter
@@ -226,18 +243,18 @@ func TestOnlyFiltersThatOverlapAreLimited(t *testing.T) {
 		disjoint = append(disjoint, wire.Filter{Name: fmt.Sprint(root, i, levels), QoS: 1})
 	}
 
-	p := open(t, shared, v5(name("c")))
+	p := open(t, shared, persistent(version, name("c")))
 	if got := p.SubscribeID(1, disjoint...); !slices.Equal(got, slices.Repeat([]byte{1}, 2*limit)) {
 		t.Errorf("SUBACK for filters that do not overlap: got % x, want all granted", got)
 	}
 
-	want := append(slices.Repeat([]byte{1}, limit), slices.Repeat([]byte{0x97}, limit)...)
+	want := append(slices.Repeat([]byte{1}, limit), slices.Repeat([]byte{refusal(version, wire.QuotaExceeded)}, limit)...)
 	if got := p.SubscribeID(1, overlapping...); !slices.Equal(got, want) {
 		t.Errorf("SUBACK for filters that match one topic: got % x, want % x", got, want)
 	}
 
 	p.Unsubscribe(overlapping[0].Name)
-	if got := p.SubscribeID(1, overlapping[limit:limit+2]...); !slices.Equal(got, []byte{1, 0x97}) {
-		t.Errorf("SUBACK after UNSUBSCRIBE: got % x, want 01 97", got)
+	if got := p.SubscribeID(1, overlapping[limit:limit+2]...); !slices.Equal(got, []byte{1, refusal(version, wire.QuotaExceeded)}) {
+		t.Errorf("SUBACK after UNSUBSCRIBE: got % x, want one filter granted and one refused", got)
 	}
 }

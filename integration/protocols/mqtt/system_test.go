@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // describeEvent renders a presence event as "client event reason".
@@ -41,20 +42,24 @@ func (p *peer) wantEvents(want ...string) (last wire.Message) {
 
 func TestPresenceReasons(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testPresenceReasons)
+}
+
+func testPresenceReasons(t *testing.T, version byte) {
 	onNodeAndFollower(t, func(t *testing.T, watchAt, at harness.Addresses) {
-		watcher := open(t, watchAt, clean(wire.V5))
+		watcher := open(t, watchAt, clean(version))
 		watcher.mustSubscribe("$SYS/clients/#", 1)
-		open(t, at, v5("a/b.+")).Disconnect()
+		open(t, at, persistent(version, "a/b.+")).Disconnect()
 		m := watcher.wantEvents("a/b.+ connected", "a/b.+ disconnected disconnect")
 		if want := "$SYS/clients/a%2Fb%2E%2B/disconnected"; string(m.Topic) != want {
 			t.Errorf("topic: got %q, want %q", m.Topic, want)
 		}
 
-		open(t, at, v5("d"))
-		must(t, open(t, at, v5("d")).Close())
+		open(t, at, persistent(version, "d"))
+		must(t, open(t, at, persistent(version, "d")).Close())
 		watcher.wantEvents("d connected", "d disconnected session_taken_over", "d connected", "d disconnected connection_lost")
 
-		open(t, at, v5("d")).Send([]byte{0, 0})
+		open(t, at, persistent(version, "d")).Send([]byte{0, 0})
 		watcher.wantEvents("d connected", "d disconnected protocol_error")
 	})
 }
@@ -63,6 +68,10 @@ func TestPresenceReasons(t *testing.T) {
 // and clients that were lost in a crash are reported after it.
 func TestPresenceInOtherProtocols(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testPresenceInOtherProtocols)
+}
+
+func testPresenceInOtherProtocols(t *testing.T, version byte) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 
@@ -91,7 +100,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 		}
 	}
 
-	open(t, b.Addresses, v5("device"))
+	open(t, b.Addresses, persistent(version, "device"))
 	watcher.wantEvents("device connected")
 	watcher.Disconnect()
 	wait.For(t, "three events in the queue", func() bool {
@@ -136,6 +145,10 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 // Events and statistics stay within their tenant and follow topic permissions.
 func TestSystemTopicsArePrivate(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testSystemTopicsArePrivate)
+}
+
+func testSystemTopicsArePrivate(t *testing.T, version byte) {
 	b := harness.Start(t)
 
 	for _, put := range [][2]string{
@@ -148,7 +161,7 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 	}
 
 	device := func(id string) *peer {
-		req := v5(id)
+		req := persistent(version, id)
 		req.HasUser = true
 		req.User = "other:device"
 		req.HasPassword = true
@@ -157,12 +170,12 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 	}
 
 	p := device("watcher")
-	if code := wire.Code(p.Subscribe(wire.Filter{Name: "$SYS/clients/#"})[0]); code != wire.NotAuthorized {
-		t.Errorf("SUBACK for all events: got 0x%02x, want 0x87", code)
+	if code := p.Subscribe(wire.Filter{Name: "$SYS/clients/#"})[0]; code != refusal(version, wire.NotAuthorized) {
+		t.Errorf("SUBACK for all events: got 0x%02x, want 0x87, or 0x80 in MQTT 3", code)
 	}
 
 	p.mustSubscribe("$SYS/clients/own/#", 1)
-	open(t, b.Addresses, v5("own")).Disconnect() // in the default tenant
+	open(t, b.Addresses, persistent(version, "own")).Disconnect() // in the default tenant
 	device("own")
 	p.wantEvents("own connected")
 
@@ -174,17 +187,21 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 func TestPresenceAcrossFailover(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
+	wiretest.InBothVersions(t, testPresenceAcrossFailover)
+}
+
+func testPresenceAcrossFailover(t *testing.T, version byte) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 
 	leader, err := c.Leader(harness.Timeout)
 	must(t, err)
 	follower := c.Nodes[leader.ID%3]
-	watcher := open(t, follower.Addresses, clean(wire.V5))
+	watcher := open(t, follower.Addresses, clean(version))
 	watcher.mustSubscribe("$SYS/clients/#", 1)
-	open(t, leader.Addresses, v5("lost"))
+	open(t, leader.Addresses, persistent(version, "lost"))
 
 	watcher.wantEvents("lost connected") // the events of two nodes have no order
-	stays := open(t, follower.Addresses, v5("stays"))
+	stays := open(t, follower.Addresses, persistent(version, "stays"))
 	watcher.wantEvents("stays connected")
 
 	stays.retain(1, "barrier", "commits after the events")
@@ -197,10 +214,14 @@ func TestPresenceAcrossFailover(t *testing.T) {
 
 func TestSystemStatistics(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testSystemStatistics)
+}
+
+func testSystemStatistics(t *testing.T, version byte) {
 	b := harness.Start(t, "--mqtt-sys-interval", "1s")
 
-	open(t, b.Addresses, v5("offline")).Disconnect()
-	p := open(t, b.Addresses, clean(wire.V5))
+	open(t, b.Addresses, persistent(version, "offline")).Disconnect()
+	p := open(t, b.Addresses, clean(version))
 	p.retain(1, "$SYS/broker/connection/edge.1/state", "1")
 	p.mustSubscribe("$SYS/#", 0)
 	got := map[string]string{}
@@ -224,7 +245,7 @@ func TestSystemStatistics(t *testing.T) {
 		}
 	}
 
-	open(t, b.Addresses, v5("second"))
+	open(t, b.Addresses, persistent(version, "second"))
 	for m := p.Message(); string(m.Topic) != "$SYS/broker/clients/connected" || string(m.Payload) != "2"; {
 		m = p.Message()
 	}

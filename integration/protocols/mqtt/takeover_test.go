@@ -14,19 +14,23 @@ import (
 
 // MQTT-3.14.4-3: DISCONNECT discards the will, also if the client is back before it is read.
 func TestInputIsHandledBeforeTakeover(t *testing.T) {
+	wiretest.InBothVersions(t, testInputIsHandledBeforeTakeover)
+}
+
+func testInputIsHandledBeforeTakeover(t *testing.T, version byte) {
 	topic := name("out")
-	watcher := open(t, shared, clean(wire.V5))
+	watcher := open(t, shared, clean(version))
 
 	watcher.Subscribe(wire.Filter{Name: topic, QoS: 1})
-	req := v5(name("device"))
+	req := persistent(version, name("device"))
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("will"), QoS: 1}
 	const rounds = 10
 	for i := range rounds {
 		device := open(t, shared, req)
 		// The commit of the subscription keeps the reader from the packets that follow.
 		subscribe := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: name("command"), QoS: 1}}}
-		device.Send(subscribe.Append(nil, wire.V5))
-		device.Send(slices.Concat(packet(wire.V5, 0, 0, topic, strconv.Itoa(i)), []byte{wire.Disconnect << 4, 0}))
+		device.Send(subscribe.Append(nil, version))
+		device.Send(slices.Concat(packet(version, 0, 0, topic, strconv.Itoa(i)), []byte{wire.Disconnect << 4, 0}))
 	}
 
 	watcher.WantMessages(true, series(0, rounds)...)
@@ -34,10 +38,14 @@ func TestInputIsHandledBeforeTakeover(t *testing.T) {
 }
 
 func TestFloodDoesNotBlockTakeover(t *testing.T) {
-	req := v5(name("device"))
+	wiretest.InBothVersions(t, testFloodDoesNotBlockTakeover)
+}
+
+func testFloodDoesNotBlockTakeover(t *testing.T, version byte) {
+	req := persistent(version, name("device"))
 	old := open(t, shared, req)
 
-	flood := bytes.Repeat(packet(wire.V5, 0, 0, name("nobody"), strings.Repeat("x", 1000)), 100)
+	flood := bytes.Repeat(packet(version, 0, 0, name("nobody"), strings.Repeat("x", 1000)), 100)
 	old.Send(flood)
 	closed := make(chan error)
 	go func() {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // publishAt publishes with QoS 1 or 2 and completes the flow.
@@ -36,11 +37,15 @@ func (p *peer) complete(m wire.Message) {
 // Deliveries that have begun are completed after UNSUBSCRIBE (3.10.4-3).
 func TestInFlightAfterUnsubscribe(t *testing.T) {
 	t.Parallel()
+	wiretest.InBothVersions(t, testInFlightAfterUnsubscribe)
+}
+
+func testInFlightAfterUnsubscribe(t *testing.T, version byte) {
 	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
-		pub := open(t, pubAt, clean(wire.V5))
+		pub := open(t, pubAt, clean(version))
 		for qos := byte(1); qos <= 2; qos++ {
 			for _, prefix := range []string{"", "$share/last/"} {
-				topic, session := name("own"), v5(name("client"))
+				topic, session := name("own"), persistent(version, name("client"))
 				p := open(t, subAt, session)
 
 				p.mustSubscribe(prefix+topic, qos)
@@ -73,7 +78,7 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 					harness.Declare(t, ch, topic)
 				}
 
-				narrow := v5(name("client"))
+				narrow := persistent(version, name("client"))
 				narrow.ReceiveMaximum = 2
 				leaving, staying := open(t, subAt, narrow), open(t, subAt, v5(name("client")))
 				leaving.mustSubscribe(prefix+topic, qos)
@@ -94,16 +99,20 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 				staying.WantMessages(false, "next")
 			}
 		}
-	})
+	}, "--mqtt-max-in-flight-v3", "2")
 }
 
 // A message that was in flight when its subscription was replaced keeps its packet ID (4.4.0-1).
 func TestResendAfterResubscribe(t *testing.T) {
 	t.Parallel()
-	topic, session := name("t"), v5(name("client"))
+	wiretest.InBothVersions(t, testResendAfterResubscribe)
+}
+
+func testResendAfterResubscribe(t *testing.T, version byte) {
+	topic, session := name("t"), persistent(version, name("client"))
 	p := open(t, shared, session)
 	p.mustSubscribe(topic, 1)
-	open(t, shared, clean(wire.V5)).Publish(topic, "x")
+	open(t, shared, clean(version)).Publish(topic, "x")
 	sent := p.Message()
 	p.mustSubscribe(topic, 1)
 	p.Disconnect()

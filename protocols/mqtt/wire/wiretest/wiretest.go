@@ -99,8 +99,11 @@ func (c *ConnectRequest) Append(dst []byte) []byte {
 		set(w.Retain, flagWillRetain)
 	}
 
-	b := appendField(nil, "MQTT")
-	b = binary.BigEndian.AppendUint16(append(b, c.Version, flags), c.KeepAlive)
+	b := append(appendField(nil, "MQTT"), c.Version)
+	if c.Legacy {
+		b = append(appendField(nil, "MQIsdp"), 3)
+	}
+	b = binary.BigEndian.AppendUint16(append(b, flags), c.KeepAlive)
 	if c.Version == wire.V5 {
 		p := c.appendProperties(nil)
 		b = append(wire.AppendVarint(b, len(p)), p...)
