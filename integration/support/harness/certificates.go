@@ -149,12 +149,18 @@ type Secure struct{ AMQP, MQTT, Kafka, HTTP, WS, WSS string }
 // certificate from a.
 func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 	t.Helper()
-	var at Secure
-	var flags []string
+	at, flags := reserveSecure(t)
 	line := strings.Join(args, " ")
 	if strings.Contains(line, "-client-auth") || strings.Contains(line, "-client-crl") { // a CA without a use gets a warning
-		flags = []string{"--tls-client-ca", a.CA}
+		flags = append(flags, "--tls-client-ca", a.CA)
 	}
+	cert, key := a.Server("first")
+	return Start(t, append(append(flags, "--tls-cert", cert, "--tls-key", key), args...)...), at
+}
+
+// reserveSecure returns free addresses, and the flags that make a node listen at them.
+func reserveSecure(t testing.TB) (at Secure, flags []string) {
+	t.Helper()
 	for name, addr := range map[string]*string{
 		"amqp-tls":  &at.AMQP,
 		"mqtt-tls":  &at.MQTT,
@@ -168,6 +174,5 @@ func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 		Must(t, err)
 		flags = append(flags, "--"+name+"-listen", *addr)
 	}
-	cert, key := a.Server("first")
-	return Start(t, append(append(flags, "--tls-cert", cert, "--tls-key", key), args...)...), at
+	return at, flags
 }

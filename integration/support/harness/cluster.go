@@ -43,6 +43,8 @@ type ClusterConfig struct {
 	Dirs   []string // data directories of the first nodes
 	Args   []string // extra arguments for every node
 	Binary string   // initial binary; empty selects the default
+	// Authority, unless nil, issues a certificate with which the nodes also listen at Node.Secure; not with Network.
+	Authority *Authority
 }
 
 // Cluster is a cluster with one process per node.
@@ -60,6 +62,7 @@ type Cluster struct {
 // Node is one process of a cluster, running, paused, killed or stopped.
 type Node struct {
 	Addresses
+	Secure    Secure // empty without ClusterConfig.Authority
 	ID        int
 	Peers     string   // cluster listener, host:port
 	Dir       string   // data directory
@@ -101,6 +104,10 @@ func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 	if config.Network {
 		c.Net = NewNetwork(t, config.Nodes+SpareNodes)
 		c.authority = NewAuthority(t)
+	}
+	if config.Authority != nil {
+		cert, key := config.Authority.Server("cluster")
+		c.config.Args = append([]string{"--tls-cert", cert, "--tls-key", key}, config.Args...)
 	}
 	for range config.Nodes {
 		c.add()
@@ -149,6 +156,11 @@ func (c *Cluster) add() *Node {
 	}
 	if n.ID <= len(c.config.Zones) {
 		n.Args = []string{"--node-zone", c.config.Zones[n.ID-1]}
+	}
+	if c.config.Authority != nil {
+		var flags []string
+		n.Secure, flags = reserveSecure(c.t)
+		n.Args = append(n.Args, flags...)
 	}
 	Must(c.t, n.assignAddresses())
 	c.Nodes = append(c.Nodes, n)

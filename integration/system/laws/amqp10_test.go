@@ -18,7 +18,11 @@ func dialAMQP10(ctx context.Context, s *sockets, l login) (*goamqp.Conn, *goamqp
 		return nil, nil, err
 	}
 
-	conn, err := goamqp.NewConn(ctx, socket, &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain(l.user, password(l.user))})
+	socket = &frameChecker{Conn: socket, network: s.network, protocol: amqp10, limit: s.profile.frameSize}
+	conn, err := goamqp.NewConn(ctx, socket, &goamqp.ConnOptions{
+		SASLType:     goamqp.SASLTypePlain(l.user, password(l.user)),
+		MaxFrameSize: uint32(s.profile.frameSize),
+	})
 	if err != nil {
 		return nil, nil, err
 	}

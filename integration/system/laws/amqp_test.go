@@ -17,8 +17,11 @@ func dialAMQP(s *sockets, l login) (*amqp.Connection, *amqp.Channel, error) {
 		return nil, nil, err
 	}
 
+	frameSize := min(max(s.profile.frameSize, minFrameMax), s.network.limits[frameMaxFlag])
+	socket = &frameChecker{Conn: socket, network: s.network, protocol: amqp091, limit: frameSize}
+
 	credentials := &amqp.PlainAuth{Username: l.user, Password: password(l.user)}
-	conn, err := amqp.Open(socket, amqp.Config{SASL: []amqp.Authentication{credentials}, Vhost: "/"})
+	conn, err := amqp.Open(socket, amqp.Config{SASL: []amqp.Authentication{credentials}, Vhost: "/", FrameSize: frameSize})
 	if err != nil {
 		return nil, nil, err
 	}

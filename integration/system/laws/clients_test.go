@@ -87,22 +87,26 @@ func (c *clients) close() {
 
 // sockets are the TCP connections of one client. It is safe for concurrent use.
 type sockets struct {
-	ctx    context.Context // ends when they are dropped
-	cancel context.CancelFunc
+	ctx     context.Context // ends when they are dropped
+	cancel  context.CancelFunc
+	network *network
+	profile profile
 
 	mu   sync.Mutex
 	open []net.Conn
 }
 
-// newSockets returns sockets that are dropped when a context ends, at the latest.
+// newSockets returns sockets that are dropped when a context ends, at the latest. The context must come from
+// network.context.
 func newSockets(ctx context.Context) *sockets {
-	s := &sockets{}
+	n := ctx.Value(networkKey{}).(*network)
+	s := &sockets{network: n, profile: n.nextProfile()}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	context.AfterFunc(s.ctx, s.drop)
 	return s
 }
 
-func (s *sockets) dial(address string) (net.Conn, error) {
+func (s *sockets) dialTCP(address string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(s.ctx, "tcp", address)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
@@ -26,6 +27,17 @@ const (
 	// transactionTimeout is the time for which the transaction of a producer that has crashed holds up its readers.
 	transactionTimeout = 10 * time.Second
 )
+
+const latestKafka = "latest"
+
+// kafkaVersions limits a client to the requests of its profile's release. Members of groups do not use it, because share
+// groups and KIP-848 need the latest.
+func (p profile) kafkaVersions() kgo.Opt {
+	if p.kafkaRelease == latestKafka {
+		return kgo.MaxVersions(kversion.Stable())
+	}
+	return kgo.MaxVersions(kversion.FromString(p.kafkaRelease))
+}
 
 // dialKafka returns a client that ends with its sockets.
 func dialKafka(s *sockets, l login, options ...kgo.Opt) (*kgo.Client, error) {
@@ -50,7 +62,7 @@ func dialKafka(s *sockets, l login, options ...kgo.Opt) (*kgo.Client, error) {
 type kafkaPublisher struct{ *kgo.Client }
 
 func openKafkaPublisher(s *sockets, l login) (kafkaPublisher, error) {
-	options := []kgo.Opt{kgo.RecordRetries(1), kgo.ProducerLinger(0)}
+	options := []kgo.Opt{kgo.RecordRetries(1), kgo.ProducerLinger(0), s.profile.kafkaVersions()}
 	switch l.mode {
 	case plainly:
 		options = append(options, kgo.DisableIdempotentWrite())
@@ -288,7 +300,8 @@ func (r *run) fetch(at harness.Addresses, topic, group string, next map[int32]in
 	ctx, cancel := context.WithTimeout(r.ctx, harness.Timeout)
 	defer cancel()
 	l := login{at: at, user: admin, protocol: kafka}
-	client, err := dialKafka(newSockets(ctx), l, kgo.ConsumeTopics(topic), kgo.KeepControlRecords())
+	s := newSockets(ctx)
+	client, err := dialKafka(s, l, kgo.ConsumeTopics(topic), kgo.KeepControlRecords(), s.profile.kafkaVersions())
 	if err != nil {
 		return err
 	}

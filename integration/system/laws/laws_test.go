@@ -1,4 +1,4 @@
-// Package laws tests the whole broker against five laws, on random installations.
+// Package laws tests the whole broker against six laws, on random installations.
 //
 //  1. Accounting. An acknowledged message reaches each of its destinations and no other, unchanged, and is not delivered
 //     again once it is settled. A destination may lack it only if its own limits, or what a client did to that message,
@@ -9,6 +9,7 @@
 //     that stops it. Neither does an open connection.
 //  4. A true status. The status names what refuses publishes or is stuck, and has no error afterwards.
 //  5. No interference. A viewer, a reader, an unused rule or another tenant changes nothing for the others.
+//  6. Conformance. Every packet decodes in its client's version of the protocol, and respects that client's limits.
 //
 // The test sees only what clients, the API and the metrics show. It has four parts:
 //
@@ -20,13 +21,16 @@
 //   - The ledger combines the two. It does not predict the broker, because timing decides most outcomes. For each message
 //     it finds where that message must have arrived, where it may have, and how it may have left.
 //
-// Each seed has a busy plan for the first four laws. Some also have a calm plan, which runs twice for the last law.
+// Each seed has a busy plan for the first four laws. Some also have a calm plan, which runs twice for the fifth law.
+// Before them it runs a fleet, whose clients fill their windows and buffers; see fleet_test.go. In all of these, the seed
+// draws the limits of the nodes, each client draws a profile, and the last law is checked.
 //
 // To add a feature, add an entry to features. If it gives a message a new way to leave a destination, add that to the exits
 // in ledger_test.go. The exceptions to the laws and the known faults are in exceptions_test.go.
 package laws
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -52,6 +56,7 @@ var (
 	keepGoing   = flag.Bool("keep-going", false, "start further seeds after a failure")
 	nodeCount   = flag.Int("nodes", 0, "number of nodes; 0 gives every fourth seed three, and the others one")
 	onlyAdd     = flag.String("addition", "", "give every seed a calm plan with this addition: viewer, reader, rule or tenant")
+	onlyFleets  = flag.Bool("fleets", false, "run only the fleet of each seed")
 	knownToo    = flag.Bool("known", false, "also look for the known faults")
 	shrinkLimit = flag.Duration("shrink", 3*time.Minute, "time to spend on shrinking the first failure")
 	patience    = flag.Duration("patience", time.Minute, "time for which a law may be false before it is broken")
@@ -61,7 +66,7 @@ var (
 // shrinkPatience replaces patience while a failure is shrunk. The result is checked again with patience.
 const shrinkPatience = 3 * time.Second
 
-// A law is one of the five laws.
+// A law is one of the six laws.
 type law string
 
 const (
@@ -70,6 +75,7 @@ const (
 	access         law = "access"
 	trueStatus     law = "a true status"
 	noInterference law = "no interference"
+	conformance    law = "conformance"
 )
 
 // A violation is a broken law. Shrinking keeps its law and its kind.
@@ -139,6 +145,10 @@ func TestLaws(t *testing.T) {
 }
 
 func (c *campaign) testSeed(t *testing.T, seed uint64) {
+	if !testFleet(t, seed) || *onlyFleets {
+		return
+	}
+
 	p := busyPlan(seed)
 	r := execute(t, p, *patience)
 	c.steps.add(r)
@@ -187,6 +197,7 @@ func execute(t *testing.T, p plan, patience time.Duration) (r *run) {
 
 		err := r.perform()
 		r.violation, _ = errors.AsType[*violation](err)
+		r.violation = cmp.Or(r.network.violation.Load(), r.violation) // a wrong packet may have caused the other
 		if errors.Is(err, errInconclusive) {
 			r.raceFrom = min(r.raceFrom, r.now)
 			t.Logf("the run ends at step %d without a verdict: %v", r.now, err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,7 +18,9 @@ import (
 // acknowledges the next.
 type mqttClient struct {
 	*wiretest.Client
-	sessionPresent bool
+	answer  *wire.ConnectAnswer
+	network *network
+	checker *mqttChecker
 }
 
 // hello returns the CONNECT of a login. With a client ID, the session is persistent.
@@ -47,16 +50,50 @@ func dialMQTT(s *sockets, l login, req wiretest.ConnectRequest) (*mqttClient, er
 		return nil, err
 	}
 
-	c := wiretest.NewClient(nil, socket, req.Version)
-	c.Timeout = harness.Timeout
-	answer, err := c.Handshake(req)
+	req.TopicAliasMaximum = uint16(s.profile.topicAliases)
+	req.Legacy = req.Version == wire.V311 && s.profile.usesMQTT31
+	if req.Legacy && req.ClientID == "" { // MQTT 3.1 requires one
+		req.ClientID = harness.Name("legacy")
+	}
+
+	c := &mqttClient{
+		Client:  wiretest.NewClient(nil, socket, req.Version),
+		network: s.network,
+		checker: newMQTTChecker(req, s.network.limits),
+	}
+	if err := c.send(req.Append(nil)); err != nil {
+		return nil, err
+	}
+	_, body, err := c.readPacket(harness.Timeout)
 	if err != nil {
 		return nil, err
 	}
-	if answer.Code != wire.Success {
-		return nil, fmt.Errorf("CONNACK %#x: %s", answer.Code, answer.Reason)
+
+	c.answer, err = wiretest.ParseConnack(req.Version, body)
+	if err != nil {
+		return nil, err
 	}
-	return &mqttClient{c, answer.SessionPresent}, nil
+	if c.answer.Code != wire.Success {
+		return nil, fmt.Errorf("CONNACK %#x: %s", c.answer.Code, c.answer.Reason)
+	}
+	return c, nil
+}
+
+// readPacket returns the next packet, and checks the law of conformance.
+func (c *mqttClient) readPacket(timeout time.Duration) (first byte, body []byte, err error) {
+	first, body, err = c.ReadPacketWithin(timeout)
+	if _, isMalformed := errors.AsType[*wire.Error](err); err != nil && !isMalformed {
+		return 0, nil, err
+	}
+
+	if err == nil {
+		err = c.checker.check(first, body)
+	}
+	if err != nil {
+		return 0, nil, c.network.report(broken(conformance, "an MQTT packet is wrong", "client %q of level %d got %#x %.60q: %v",
+			c.checker.request.ClientID, c.Version, first, body, err))
+	}
+	return first, body, nil
 }
 
 // send writes packets. It is safe for concurrent use.
@@ -66,12 +103,13 @@ func (c *mqttClient) send(packets []byte) error {
 }
 
 func (c *mqttClient) acknowledge(packetType byte, id uint16, code wire.Code) error {
+	c.checker.acknowledge(packetType, id, code)
 	return c.send(wire.AppendAck(nil, packetType, c.Version, id, code))
 }
 
 // readAck reads the next packet, which must be an acknowledgement.
 func (c *mqttClient) readAck() (packetType byte, id uint16, code wire.Code, err error) {
-	first, body, err := c.ReadPacket()
+	first, body, err := c.readPacket(harness.Timeout)
 	if err != nil {
 		return 0, 0, 0, err
 	}
@@ -90,14 +128,14 @@ func (c *mqttClient) disconnect(code wire.Code) error {
 		return err
 	}
 
-	_, _, err := c.ReadPacket()
+	_, _, err := c.readPacket(harness.Timeout)
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
 	return fmt.Errorf("got the error %v, want the end of the connection", err)
 }
 
-// An mqttPublisher uses the lowest packet IDs again and again, and in MQTT 5 an alias for each topic.
+// An mqttPublisher uses the lowest packet IDs again and again, and in MQTT 5 as many topic aliases as it may.
 type mqttPublisher struct {
 	*mqttClient
 	login   login
@@ -114,12 +152,21 @@ func (p *mqttPublisher) publish(ctx context.Context, messages []*message) error 
 		return p.resend(ctx, messages[0])
 	}
 
+	for window := range slices.Chunk(messages, int(p.answer.ReceiveMaximum)) {
+		if err := p.publishTogether(window); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *mqttPublisher) publishTogether(messages []*message) error {
 	var packets []byte
 	for i, m := range messages {
 		frame := p.frame(m, uint16(i+1))
 		if alias, ok := p.aliases[m.mqttTopic()]; ok {
 			frame.Alias, frame.Topic = alias, nil
-		} else if p.Version == wire.V5 {
+		} else if len(p.aliases) < int(p.answer.TopicAliasMaximum) {
 			frame.Alias = uint16(len(p.aliases) + 1)
 			p.aliases[m.mqttTopic()] = frame.Alias
 		}
@@ -225,10 +272,11 @@ type sessionState struct{ awaitsRelease sync.Map }
 // An mqttSubscriber reads the packets of one connection.
 type mqttSubscriber struct {
 	*mqttClient
-	subscription *subscription
-	state        *sessionState
-	isPersistent bool
-	answers      chan error // to SUBSCRIBE and UNSUBSCRIBE; closed with the connection
+	subscription  *subscription
+	state         *sessionState
+	isPersistent  bool
+	wantsRetained bool       // also the messages that follow a SUBSCRIBE go to the consumer
+	answers       chan error // to SUBSCRIBE and UNSUBSCRIBE; closed with the connection
 }
 
 // subscribeMQTT connects a subscriber. state is nil for a clean session.
@@ -240,7 +288,7 @@ func subscribeMQTT(s *subscription, l login, c consumption, state *sessionState)
 		return err
 	}
 
-	sub := &mqttSubscriber{client, s, state, state != nil, make(chan error, 1)}
+	sub := &mqttSubscriber{mqttClient: client, subscription: s, state: state, isPersistent: state != nil, answers: make(chan error, 1)}
 	if state == nil {
 		sub.state = &sessionState{}
 	}
@@ -292,7 +340,7 @@ func (s *mqttSubscriber) read() {
 	defer close(s.answers)
 
 	for {
-		first, body, err := s.ReadPacketWithin(time.Hour)
+		first, body, err := s.readPacket(time.Hour)
 		if err == nil {
 			err = s.handle(first, body)
 		}
@@ -329,7 +377,7 @@ func (s *mqttSubscriber) handle(first byte, body []byte) error {
 	return nil
 }
 
-// receive passes a message to the consumer, unless it repeats one with QoS 2, or is a retained one that follows a SUBSCRIBE.
+// receive passes a message to the consumer, unless it repeats one with QoS 2, or is an unwanted retained one.
 func (s *mqttSubscriber) receive(m wire.Message) error {
 	settle := func(d disposition, _ bool) (certainty, error) {
 		code := wire.Success
@@ -360,7 +408,7 @@ func (s *mqttSubscriber) receive(m wire.Message) error {
 	}
 
 	_, isRepeated := s.state.awaitsRelease.Load(m.ID)
-	if m.Retain || (m.QoS == 2 && isRepeated) {
+	if (m.Retain && !s.wantsRetained) || (m.QoS == 2 && isRepeated) {
 		_, err := settle(accept, false)
 		return err
 	}

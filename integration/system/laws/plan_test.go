@@ -28,7 +28,9 @@ type step struct {
 
 // A plan is a list of steps for a new broker.
 type plan struct {
+	seed   uint64
 	nodes  int
+	limits limits
 	binary string   // of the broker; empty selects the default
 	args   []string // further arguments of each node
 	steps  []*step
@@ -49,9 +51,7 @@ func (p plan) withoutAddition() plan {
 func (p plan) script() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# on a new broker of %d node(s)\n", p.nodes)
-	if len(p.args) > 0 {
-		fmt.Fprintf(&b, "# started with %s\n", strings.Join(p.args, " "))
-	}
+	fmt.Fprintf(&b, "# started with %s\n", strings.Join(append(p.limits.args(), p.args...), " "))
 	for _, s := range p.steps {
 		fmt.Fprintf(&b, "%4d  %s", s.id, s.command)
 		if s.isAdded {
@@ -105,6 +105,14 @@ const (
 	batchDraws = 4
 )
 
+// nodesOf returns the size of a seed's cluster.
+func nodesOf(seed uint64) int {
+	if seed%4 == 0 {
+		return cmp.Or(*nodeCount, 3)
+	}
+	return cmp.Or(*nodeCount, 1)
+}
+
 func newGenerator(seed uint64, isBusy bool) *generator {
 	stream := uint64(0)
 	if isBusy {
@@ -114,15 +122,13 @@ func newGenerator(seed uint64, isBusy bool) *generator {
 	g := &generator{
 		Rand:         rand.New(rand.NewPCG(seed, stream)),
 		installation: newInstallation(),
-		plan:         plan{nodes: cmp.Or(*nodeCount, 1), isBusy: isBusy},
+		plan:         plan{seed: seed, nodes: nodesOf(seed), isBusy: isBusy},
 		avoid:        avoidedFaults(),
 		chances:      map[string]float64{},
 		isSettingUp:  true,
 	}
 
-	if *nodeCount == 0 && seed%4 == 0 {
-		g.plan.nodes = 3
-	}
+	g.plan.limits = drawLimits(rand.New(rand.NewPCG(seed, limitStream)), flowLimits)
 	g.maxPadding = pick(g, 50, 50, 50, 5000, 150_000) // the last needs several AMQP frames
 
 	for _, name := range basicFeatures {
@@ -270,7 +276,7 @@ func (g *generator) some(prefixes ...string) string {
 
 func (g *generator) oneIn(n int) bool { return g.IntN(n) == 0 }
 
-func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
+func pick[T any](g *generator, from ...T) T { return oneOf(g.Rand, from...) }
 
 // matches reports whether a regular expression is not empty and matches a text.
 func matches(expression, text string) bool {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -100,6 +101,7 @@ func (in *installation) mayBeRetained(messages []*message, key string) (ids []st
 func (r *run) readRetained(node int) (map[string]string, error) {
 	s := newSockets(r.ctx)
 	defer s.drop()
+	s.profile.topicAliases = 0 // it needs the topic of each message
 	l := login{at: r.node(node).Addresses, user: "device", protocol: mqtt5}
 	c, err := dialMQTT(s, l, hello(l, ""))
 	if err != nil {
@@ -114,7 +116,7 @@ func (r *run) readRetained(node int) (map[string]string, error) {
 
 	stored := map[string]string{}
 	for {
-		first, body, err := c.ReadPacket()
+		first, body, err := c.readPacket(harness.Timeout)
 		if err != nil {
 			return nil, err
 		}

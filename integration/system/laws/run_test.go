@@ -60,6 +60,7 @@ type run struct {
 	dir      string            // working directory of commands
 	hosts    map[string]string // the addresses that stand-ins in commands have in this run
 
+	network *network
 	cluster *harness.Cluster
 	remote  *remote     // nil until a step starts it
 	service *webService // the same
@@ -96,6 +97,7 @@ func newRun(t *testing.T, p plan, patience time.Duration) *run {
 		patience:      patience,
 		dir:           t.TempDir(),
 		hosts:         map[string]string{},
+		network:       newNetwork(t, p.seed, p.limits),
 		journal:       &journal{},
 		consumers:     map[string]*consumer{},
 		sessionStates: map[string]*sessionState{},
@@ -107,15 +109,14 @@ func newRun(t *testing.T, p plan, patience time.Duration) *run {
 		started:       map[string]bool{},
 	}
 
-	r.ctx, r.cancel = context.WithCancel(t.Context())
+	r.ctx, r.cancel = context.WithCancel(r.network.context(t.Context()))
 	r.clients = &clients{ctx: r.ctx}
 	r.startCluster(p.nodes)
 	return r
 }
 
 func (r *run) startCluster(nodes int) {
-	r.cluster = harness.StartCluster(r.t, harness.ClusterConfig{Nodes: nodes, Guest: true, Binary: r.plan.binary, Args: r.plan.args})
-	harness.Must(r.t, r.cluster.WaitHealthy(3*harness.Timeout))
+	r.cluster = r.network.startCluster(r.t, nodes, r.plan.binary, r.plan.args)
 }
 
 func (r *run) close() {
