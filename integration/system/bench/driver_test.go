@@ -18,6 +18,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/system/bench/results"
 )
 
+// mqttWindow is the number of unacknowledged messages that Trivium and Mosquitto send to an MQTT 3 subscriber when rates
+// are compared. At their default of 20, a row would measure the round trip.
+const mqttWindow = "256"
+
 var (
 	baseline   = flag.String("baseline", "", "another build of Trivium, which takes the place of the peers")
 	rabbitMQ   = flag.String("rabbitmq", "", "conda environment with the RabbitMQ to compare with")
@@ -35,7 +39,7 @@ type target struct {
 }
 
 func triviumTarget(b *testing.B, name, bin string) target {
-	node := harness.StartBinary(b, bin, "--log-level", "warn")
+	node := harness.StartBinary(b, bin, "--log-level", "warn", "--mqtt-max-in-flight-v3", mqttWindow)
 	return target{name: name, Addresses: node.Addresses, Process: &node.Process}
 }
 

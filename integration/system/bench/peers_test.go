@@ -6,9 +6,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/system/bench/results"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 var outstanding = flag.Int("outstanding", 1000, "unconfirmed messages, in rows that do not set their own number")
@@ -43,7 +46,7 @@ func BenchmarkPeers(b *testing.B) {
 	if *baseline != "" {
 		peers[results.Mosquitto], peers[""] = other, other
 	} else {
-		m := harness.StartMosquitto(b, "persistence true", "max_inflight_messages 0", "max_queued_messages 0")
+		m := harness.StartMosquitto(b, "persistence true", "max_inflight_messages "+mqttWindow, "max_queued_messages 0")
 		peers[results.Mosquitto] = target{name: results.Mosquitto, Addresses: m.Addresses, Process: &m.Process}
 	}
 
@@ -58,6 +61,50 @@ func BenchmarkPeers(b *testing.B) {
 			recordLoad(b, row.title, pair[i].name, pair[i].run(b, row.scenario, loadArguments(row.args)...))
 		})
 	}
+}
+
+// BenchmarkDefaultMQTTWindow measures one MQTT 3 subscriber at the default window, which is 20 messages on both brokers.
+func BenchmarkDefaultMQTTWindow(b *testing.B) {
+	node := harness.Start(b, "--log-level", "warn")
+	mosquitto := harness.StartMosquitto(b, "persistence true", "max_queued_messages 0")
+	brokers := []struct {
+		name string
+		harness.Addresses
+	}{{results.Trivium, node.Addresses}, {results.Mosquitto, mosquitto.Addresses}}
+
+	alternate(len(brokers), func(i int) {
+		b.Logf("%s: %.0f msg/s", brokers[i].name, drainRate(b, brokers[i].MQTT))
+	})
+}
+
+// drainRate returns the messages per second at which a persistent MQTT 3 session receives a backlog with QoS 1.
+func drainRate(b *testing.B, address string) float64 {
+	const batches, batchSize = 50, 1000
+	topic := harness.Name("backlog")
+	session := wiretest.ConnectRequest{Version: wire.V311, ClientID: topic}
+	subscriber := wiretest.Open(b, address, session)
+	subscriber.Subscribe(wire.Filter{Name: topic, QoS: 1})
+	subscriber.Disconnect()
+
+	var batch []byte
+	for i := range uint16(batchSize) {
+		frame := wire.Frame{Version: wire.V311, QoS: 1, ID: i + 1, Topic: []byte(topic), Payload: make([]byte, 100)}
+		batch, _, _ = frame.Append(batch)
+	}
+	publisher := wiretest.Open(b, address, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
+	for range batches {
+		publisher.Send(batch)
+		for range batchSize {
+			publisher.Want(wire.Puback)
+		}
+	}
+
+	began := time.Now()
+	subscriber = wiretest.Open(b, address, session)
+	for range batches * batchSize {
+		subscriber.Puback(subscriber.Message(), wire.Success)
+	}
+	return batches * batchSize / time.Since(began).Seconds()
 }
 
 // BenchmarkPeakMemory measures a new node at full rate, beside the build that -baseline names if it is set.
