@@ -277,6 +277,16 @@ func TestIncompleteBodies(t *testing.T) {
 	}
 }
 
+// Perl's AnyEvent::RabbitMQ announces AMQP 0-9, and RabbitMQ accepts that.
+func TestHeaderOfAMQP09IsAccepted(t *testing.T) {
+	_, addr := startServer(t, Config{})
+	r := rawDial(t, addr)
+
+	r.Write([]byte("AMQP\x01\x01\x00\x09"))
+
+	amqptest.Want[wire.ConnectionStart](r)
+}
+
 // A client that sends another protocol header receives the supported one.
 func TestOtherProtocols(t *testing.T) {
 	_, addr := startServer(t, Config{})

@@ -109,7 +109,7 @@ func TestDeliveredRecords(t *testing.T) {
 		{"own, binary correlation id", kernel.Record{
 			Key:     []byte("k"),
 			Value:   value,
-			Headers: headers(kernel.HeaderExchange, "e", kernel.HeaderCorrelationID, "\xff"),
+			Headers: headers(kernel.HeaderExchange, "e", headerVerbatim, "1", kernel.HeaderCorrelationID, "\xff"),
 		},
 			`exchange="e" key="k" mode=2 correlation-id="\xff"`},
 		{"texts that are no numbers", kernel.Record{
@@ -119,6 +119,12 @@ func TestDeliveredRecords(t *testing.T) {
 			`exchange="" key="the-topic" mode=2 [priority="high"] [timestamp="now"]`},
 		{"numbers", kernel.Record{Value: value, Headers: headers(kernel.HeaderPriority, "255", kernel.HeaderTimestamp, "17")},
 			`exchange="" key="the-topic" mode=2 priority=255 timestamp=17`},
+		{"the largest timestamp", kernel.Record{Value: value, Headers: headers(kernel.HeaderTimestamp, "4294967295")},
+			`exchange="" key="the-topic" mode=2 timestamp=4294967295`},
+		{"a timestamp that is not in seconds", kernel.Record{Value: value, Headers: headers(kernel.HeaderTimestamp, "4294967296")},
+			`exchange="" key="the-topic" mode=2 [timestamp="4294967296"]`},
+		{"a record timestamp in nanoseconds", kernel.Record{Value: value, Timestamp: 1e18, Headers: headers(kernel.HeaderFromKafka, "1")},
+			`exchange="" key="the-topic" mode=2 [timestamp_in_ms=1000000000000000000]`},
 		{"a name that is taken", kernel.Record{
 			Value:   value,
 			Headers: headers("mq.user.type", "x", "mq.unheard-of", "y", "mq.user.mq.mine", "z"),

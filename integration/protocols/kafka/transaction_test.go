@@ -358,6 +358,26 @@ func TestRestoreAbortsOpenTransactions(t *testing.T) {
 	}
 }
 
+// A producer answers any other error with an abort, which is fatal while no transaction is open.
+func TestStepThatCannotOpenATransactionGetsARetriableError(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	p, topic := startProducer(t, b.Addresses)
+
+	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":0}}`)
+	wantError(t, "AddPartitionsToTxn", p.add(topic), kerr.CoordinatorNotAvailable)
+	added := p.request(p.addGroupRequest(topic)).(*kmsg.AddOffsetsToTxnResponse)
+	wantError(t, "AddOffsetsToTxn", kerr.ErrorForCode(added.ErrorCode), kerr.CoordinatorNotAvailable)
+	wantError(t, "TxnOffsetCommit", p.commitOffset(p.offsetRequest(topic, topic, 1)), kerr.CoordinatorNotAvailable)
+	wantError(t, "Produce", p.write(topic, "refused"), kerr.NotEnoughReplicas)
+
+	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":null}}`)
+	p.rawConn = dialRaw(t, b.Kafka) // the refused Produce has ended the connection
+	must(t, p.write(topic, "retried"))
+	must(t, p.end(true))
+	wantCommitted(t, b.Addresses, topic, "retried")
+}
+
 func TestTransactionalIDsAreLimitedAndExpire(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()

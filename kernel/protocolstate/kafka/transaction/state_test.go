@@ -241,3 +241,26 @@ func TestOpenTransactionsOfATenantAreBounded(t *testing.T) {
 		t.Errorf("transaction of another tenant: %v", err)
 	}
 }
+
+func TestProducerCanGoOnAfterTheNodeLackedMemory(t *testing.T) {
+	open := &pb.Record{State: pb.State_ONGOING}
+	larger := &pb.Record{State: pb.State_ONGOING, Groups: []*pb.Group{{Name: []byte("workers")}}}
+	for _, c := range []struct {
+		name          string
+		current, next *pb.Record
+		want          kernel.Code
+	}{
+		{"a new ID is retried", nil, &pb.Record{}, kernel.CodePressure},
+		{"the first step is retried", &pb.Record{}, larger, kernel.CodePressure},
+		{"a later step is aborted", open, larger, kernel.CodeTooLarge},
+	} {
+		accounts := account.NewLedger()
+		accounts.SetLimit(1)
+		ids := newTable(t.Context(), accounts)
+		e := &entry{key: key{tenant: tenantKey{name: "a"}, id: "producer"}, record: c.current}
+
+		if err := ids.stage(e, c.next); kernel.CodeOf(err) != c.want {
+			t.Errorf("%s: got %v, want the code %v", c.name, err, c.want)
+		}
+	}
+}
