@@ -9,11 +9,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // blockedPeer connects a client with a keep alive of 10 s during a disk alarm.
-func blockedPeer(t *testing.T, l Limits) (r *rig, p *peer, endAlarm func()) {
-	r = newRig(t, l)
+func blockedPeer(t *testing.T, version byte, l Limits) (r *rig, p *peer, endAlarm func()) {
+	r = newRigFor(t, version, l)
 	r.node.alarms.Disk.On = true
 	r.node.onPublish = func(p published) (int, error) {
 		if p.by.Alarms().Any() {
@@ -22,7 +23,7 @@ func blockedPeer(t *testing.T, l Limits) (r *rig, p *peer, endAlarm func()) {
 		p.done.Completed(p.token, kernel.Result{})
 		return 1, nil
 	}
-	req := v5("a")
+	req := r.request("a")
 	req.KeepAlive = 10
 	req.Will = &wire.Will{Topic: "status", Payload: []byte("offline"), Retain: true}
 	p, _ = r.connect(req)
@@ -36,12 +37,16 @@ func blockedPeer(t *testing.T, l Limits) (r *rig, p *peer, endAlarm func()) {
 }
 
 func TestBlockedPublishWaitsWithoutPolling(t *testing.T) {
+	wiretest.InBothVersions(t, testBlockedPublishWaitsWithoutPolling)
+}
+
+func testBlockedPublishWaitsWithoutPolling(t *testing.T, version byte) {
 	for qos, answer := range map[byte]byte{1: wire.Puback, 2: wire.Pubrec} {
 		synctest.Test(t, func(t *testing.T) {
-			r, p, endAlarm := blockedPeer(t, Limits{})
+			r, p, endAlarm := blockedPeer(t, version, Limits{})
 
-			p.send(publishPacket(wire.V5, qos, 1, "t", "first"))
-			p.send(publishPacket(wire.V5, qos, 2, "t", "second"))
+			p.send(publishPacket(version, qos, 1, "t", "first"))
+			p.send(publishPacket(version, qos, 2, "t", "second"))
 			for range 100 {
 				time.Sleep(10 * time.Second)
 				p.quiet()
@@ -58,11 +63,15 @@ func TestBlockedPublishWaitsWithoutPolling(t *testing.T) {
 }
 
 func TestBlockedClientGetsPingResponsesWhileItCannotBeRead(t *testing.T) {
-	behind := bytes.Repeat(publishPacket(wire.V5, 0, 0, "t", strings.Repeat("x", 1000)), 200)
+	wiretest.InBothVersions(t, testBlockedClientGetsPingResponsesWhileItCannotBeRead)
+}
+
+func testBlockedClientGetsPingResponsesWhileItCannotBeRead(t *testing.T, version byte) {
+	behind := bytes.Repeat(publishPacket(version, 0, 0, "t", strings.Repeat("x", 1000)), 200)
 	for _, size := range []int{1, 1 << 20} {
 		synctest.Test(t, func(t *testing.T) {
-			_, p, endAlarm := blockedPeer(t, Limits{})
-			p.send(publishPacket(wire.V5, 1, 1, "t", strings.Repeat("x", size)))
+			_, p, endAlarm := blockedPeer(t, version, Limits{})
+			p.send(publishPacket(version, 1, 1, "t", strings.Repeat("x", size)))
 			_ = p.c.SetWriteDeadline(time.Time{})
 			go func() { _, _ = p.c.Write(behind) }()
 
@@ -81,6 +90,10 @@ func TestBlockedClientGetsPingResponsesWhileItCannotBeRead(t *testing.T) {
 }
 
 func TestBlockedPublishEndsWithItsConnection(t *testing.T) {
+	wiretest.InBothVersions(t, testBlockedPublishEndsWithItsConnection)
+}
+
+func testBlockedPublishEndsWithItsConnection(t *testing.T, version byte) {
 	for _, c := range []struct {
 		name string
 		size int
@@ -97,8 +110,8 @@ func TestBlockedPublishEndsWithItsConnection(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const budget = 2 << 20
-				r, p, _ := blockedPeer(t, Limits{BlockedTotal: budget})
-				p.send(publishPacket(wire.V5, 1, 1, "t", strings.Repeat("x", c.size)))
+				r, p, _ := blockedPeer(t, version, Limits{BlockedTotal: budget})
+				p.send(publishPacket(version, 1, 1, "t", strings.Repeat("x", c.size)))
 				synctest.Wait()
 
 				c.end(r, p)
@@ -125,12 +138,16 @@ func TestOneTenantCannotUseUpTheBlockedBudget(t *testing.T) {
 }
 
 func TestLastQoS0StatusOutlastsAnAlarmBeyondTheBudget(t *testing.T) {
+	wiretest.InBothVersions(t, testLastQoS0StatusOutlastsAnAlarmBeyondTheBudget)
+}
+
+func testLastQoS0StatusOutlastsAnAlarmBeyondTheBudget(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
-		r, p, endAlarm := blockedPeer(t, Limits{})
+		r, p, endAlarm := blockedPeer(t, version, Limits{})
 		r.srv.blocked.reserve("fleet", r.srv.limits.BlockedTotal)
-		p.send(statusPacket(0, "starting"))
+		p.send(statusPacket(version, 0, "starting"))
 		last := `{"state": "online", "details": "` + strings.Repeat("x", 1500) + `"}`
-		p.send(statusPacket(0, last))
+		p.send(statusPacket(version, 0, last))
 		p.subscribe(wire.Filter{Name: "commands"})
 		synctest.Wait()
 
@@ -145,15 +162,19 @@ func TestLastQoS0StatusOutlastsAnAlarmBeyondTheBudget(t *testing.T) {
 }
 
 func TestWorkerWithQoS2JobsWaitsBeyondTheBudget(t *testing.T) {
+	wiretest.InBothVersions(t, testWorkerWithQoS2JobsWaitsBeyondTheBudget)
+}
+
+func testWorkerWithQoS2JobsWaitsBeyondTheBudget(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
-		r, p, endAlarm := blockedPeer(t, Limits{})
+		r, p, endAlarm := blockedPeer(t, version, Limits{})
 		r.srv.blocked.reserve("fleet", r.srv.limits.BlockedTotal)
 		p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2})
 		synctest.Wait()
 		r.consumer("a", "$share/g/t").deliver(t, 0, false, rec("t", "job", "mq.qos", "2"))
 		p.wantPublish("job", 2, 1, false)
 
-		p.send(publishPacket(wire.V5, 1, 1, "results", "r"))
+		p.send(publishPacket(version, 1, 1, "results", "r"))
 		p.quiet()
 		endAlarm()
 
@@ -161,15 +182,15 @@ func TestWorkerWithQoS2JobsWaitsBeyondTheBudget(t *testing.T) {
 	})
 }
 
-func statusPacket(qos byte, status string) []byte {
-	packet := publishPacket(wire.V5, qos, 1, "status", status)
+func statusPacket(version, qos byte, status string) []byte {
+	packet := publishPacket(version, qos, 1, "status", status)
 	packet[0] |= 1 // RETAIN
 	return packet
 }
 
 // blockedWorker is a blockedPeer that has got two jobs, with the packet IDs 1 and 2.
-func blockedWorker(t *testing.T, qos byte) (r *rig, p *peer, endAlarm func()) {
-	r, p, endAlarm = blockedPeer(t, Limits{})
+func blockedWorker(t *testing.T, version, qos byte) (r *rig, p *peer, endAlarm func()) {
+	r, p, endAlarm = blockedPeer(t, version, Limits{})
 	p.subscribe(wire.Filter{Name: "$share/g/t", QoS: qos})
 	synctest.Wait()
 	job := rec("t", "job", "mq.qos", "2")
@@ -180,12 +201,16 @@ func blockedWorker(t *testing.T, qos byte) (r *rig, p *peer, endAlarm func()) {
 }
 
 func TestPubrecCountsBehindAnyBlockedPublish(t *testing.T) {
+	wiretest.InBothVersions(t, testPubrecCountsBehindAnyBlockedPublish)
+}
+
+func testPubrecCountsBehindAnyBlockedPublish(t *testing.T, version byte) {
 	synctest.Test(t, func(t *testing.T) {
-		r, p, _ := blockedWorker(t, 2)
+		r, p, _ := blockedWorker(t, version, 2)
 		jobs := r.consumer("a", "$share/g/t")
 
-		p.send(publishPacket(wire.V5, 1, 1, "results", "first"))
-		p.send(publishPacket(wire.V5, 1, 2, "results", "second"))
+		p.send(publishPacket(version, 1, 1, "results", "first"))
+		p.send(publishPacket(version, 1, 2, "results", "second"))
 		p.ack(wire.Pubrec, 1, wire.Success)
 		p.wantAck(wire.Pubrel, 1, wire.Success)
 		_ = p.c.Close()
@@ -198,14 +223,18 @@ func TestPubrecCountsBehindAnyBlockedPublish(t *testing.T) {
 }
 
 func TestPubackCountsUpToTheNextPublish(t *testing.T) {
+	wiretest.InBothVersions(t, testPubackCountsUpToTheNextPublish)
+}
+
+func testPubackCountsUpToTheNextPublish(t *testing.T, version byte) {
 	for _, size := range []int{1, 10 << 10, 1 << 20} {
 		synctest.Test(t, func(t *testing.T) {
-			r, p, endAlarm := blockedWorker(t, 1)
+			r, p, endAlarm := blockedWorker(t, version, 1)
 			jobs, first := r.consumer("a", "$share/g/t"), strings.Repeat("x", size)
 
-			p.send(publishPacket(wire.V5, 1, 1, "results", first))
+			p.send(publishPacket(version, 1, 1, "results", first))
 			p.ack(wire.Puback, 1, wire.Success)
-			p.send(publishPacket(wire.V5, 1, 2, "results", "second"))
+			p.send(publishPacket(version, 1, 2, "results", "second"))
 			p.ack(wire.Puback, 2, wire.Success)
 			p.quiet()
 			synctest.Wait()
@@ -224,10 +253,14 @@ func TestPubackCountsUpToTheNextPublish(t *testing.T) {
 }
 
 func TestPubrelDoesNotOvertakeItsBlockedPublish(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, p, endAlarm := blockedPeer(t, Limits{})
+	wiretest.InBothVersions(t, testPubrelDoesNotOvertakeItsBlockedPublish)
+}
 
-		p.send(publishPacket(wire.V5, 2, 1, "t", "m"))
+func testPubrelDoesNotOvertakeItsBlockedPublish(t *testing.T, version byte) {
+	synctest.Test(t, func(t *testing.T) {
+		_, p, endAlarm := blockedPeer(t, version, Limits{})
+
+		p.send(publishPacket(version, 2, 1, "t", "m"))
 		p.ack(wire.Pubrel, 1, wire.Success)
 		p.quiet()
 		endAlarm()
@@ -241,25 +274,29 @@ func TestPubrelDoesNotOvertakeItsBlockedPublish(t *testing.T) {
 }
 
 func TestWillReplacesTheStatusThatAnAlarmLeftStale(t *testing.T) {
+	wiretest.InBothVersions(t, testWillReplacesTheStatusThatAnAlarmLeftStale)
+}
+
+func testWillReplacesTheStatusThatAnAlarmLeftStale(t *testing.T, version byte) {
 	for _, c := range []struct {
 		name     string
 		last     []byte
 		wantWill bool
 	}{
-		{"status with QoS 0", statusPacket(0, "stopped"), true},
-		{"status with QoS 1", statusPacket(1, "stopped"), true},
-		{"reading", publishPacket(wire.V5, 1, 1, "readings", "21"), false},
+		{"status with QoS 0", statusPacket(version, 0, "stopped"), true},
+		{"status with QoS 1", statusPacket(version, 1, "stopped"), true},
+		{"reading", publishPacket(version, 1, 1, "readings", "21"), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, p, endAlarm := blockedPeer(t, Limits{})
+			r, p, endAlarm := blockedPeer(t, version, Limits{})
 			endAlarm()
-			p.send(statusPacket(0, "online"))
+			p.send(statusPacket(version, 0, "online"))
 			p.quiet()
 			r.node.mu.Lock()
 			r.node.alarms.Disk.On = true
 			r.node.mu.Unlock()
 
-			p.send(wire.AppendDisconnect(c.last, wire.V5, wire.Success, ""))
+			p.send(wire.AppendDisconnect(c.last, version, wire.Success, ""))
 			synctest.Wait()
 			_ = p.c.Close()
 			r.wg.Wait()
