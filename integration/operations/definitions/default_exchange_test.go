@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -24,8 +25,12 @@ func TestTopicPermissionOnTheDefaultExchangeIsAcceptedWithAWarning(t *testing.T)
 	wait.Contains(t, "the warning in the log", warning, n.AllOutput)
 	n.run(0, "import", n.export(), warning)
 	n.trivium("topic-permission clear shop")
-	n.run(0, "apply", file, warning)
-	harness.ExpectOutput(t, 0, []string{"topic-permission", "set", "shop", "", "^$", "^$", "--url", "http://" + n.HTTP}, warning)
+	n.run(0, "apply --yes", file, warning)
+	response, err := n.API().Send("PUT", "topic-permissions/%2F/shop", `{"exchange": "", "write": "^$", "read": "^$"}`)
+	harness.Must(t, err)
+	if got := response.Header.Get("X-Warning"); !strings.Contains(got, warning) {
+		t.Errorf("warning of the HTTP API: got %q, want %q", got, warning)
+	}
 
 	conn, err := amqp.Dial("amqp://shop:secret@" + n.AMQP)
 	harness.Must(t, err)

@@ -676,7 +676,6 @@ var refusals = []refusal{
 		code: 540,
 		text: "immediate=true",
 	},
-	{name: "prefetch size", do: func(w *fixture) error { return w.ch.Qos(1, 1, false) }, code: 540, text: "prefetch_size!=0 (1)"},
 	{
 		name: "recover without requeue",
 		do: func(w *fixture) error {

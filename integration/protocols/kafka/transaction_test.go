@@ -495,3 +495,44 @@ func TestAdministratorAbortsATransaction(t *testing.T) {
 	wantError(t, "commit after the abort", p.end(true), kerr.ProducerFenced)
 	wantCommitted(t, shared, topic)
 }
+
+// KIP-664 and KIP-1152.
+func TestListTransactionsFiltersByStateAndPattern(t *testing.T) {
+	t.Parallel()
+	open, topic := startProducer(t, shared)
+	must(t, open.add(topic))
+	must(t, newProducer(t, shared, topic+"-idle").init(600_000))
+	list := func(pattern string) *kmsg.ListTransactionsResponse {
+		return open.request(&kmsg.ListTransactionsRequest{
+			Version:                2,
+			StateFilters:           []string{"Ongoing", "Misspelled"},
+			DurationFilterMillis:   -1,
+			TransactionalIDPattern: &pattern,
+		}).(*kmsg.ListTransactionsResponse)
+	}
+
+	got := list(topic + "(-idle)?")
+
+	if len(got.TransactionStates) != 1 || got.TransactionStates[0].TransactionalID != topic {
+		t.Errorf("transactions: got %+v, want only %s", got.TransactionStates, topic)
+	}
+	if want := []string{"Misspelled"}; !slices.Equal(got.UnknownStateFilters, want) {
+		t.Errorf("unknown states: got %q, want %q", got.UnknownStateFilters, want)
+	}
+	wantError(t, "an invalid pattern", kerr.ErrorForCode(list("(").ErrorCode), kerr.InvalidRegularExpression)
+	must(t, open.end(false))
+}
+
+func TestTransactionRefusesOffsetsThatCannotBeStored(t *testing.T) {
+	t.Parallel()
+	p, topic := startProducer(t, shared)
+	noTopic := p.offsetRequest(topic, topic+"-missing", 1)
+	noPartition := p.offsetRequest(topic, topic, 1)
+	noPartition.Topics[0].Partitions[0].Partition = 1
+	tooLarge := p.offsetRequest(topic, topic, 1)
+	tooLarge.Topics[0].Partitions[0].Metadata = new(string(make([]byte, 4097)))
+
+	wantError(t, "a missing topic", p.commitOffset(noTopic), kerr.UnknownTopicOrPartition)
+	wantError(t, "a missing partition", p.commitOffset(noPartition), kerr.UnknownTopicOrPartition)
+	wantError(t, "large metadata", p.commitOffset(tooLarge), kerr.OffsetMetadataTooLarge)
+}

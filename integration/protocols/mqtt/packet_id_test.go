@@ -58,3 +58,22 @@ func testReusedPacketID(t *testing.T, subscriber *peer, at harness.Addresses, se
 	subscriber.WantMessages(true, "first", "second")
 	subscriber.Ping()
 }
+
+func TestManyPubrelsInOneWriteAreAnsweredInOrder(t *testing.T) {
+	wiretest.InBothVersions(t, func(t *testing.T, version byte) {
+		const count = 200
+		topic := name("t")
+		p := open(t, shared, persistent(version, topic))
+		p.burst(count, func(int) (string, byte) { return topic, 2 })
+		var pubrels, pubcomps []byte
+		for i := range uint16(count) {
+			p.Want(wire.Pubrec)
+			pubrels = wire.AppendAck(pubrels, wire.Pubrel, version, i+1, wire.Success)
+			pubcomps = wire.AppendAck(pubcomps, wire.Pubcomp, version, i+1, wire.Success)
+		}
+
+		p.Send(pubrels)
+
+		p.WantRaw(string(pubcomps))
+	})
+}

@@ -444,3 +444,22 @@ func TestQoS2DeliveryOfAnEndedSessionIsCountedAsAbandoned(t *testing.T) {
 
 	wait.Equal(t, "the discards are counted", "map[abandoned:1 rejected:1]", func() string { return fmt.Sprint(b.Discards(t)) })
 }
+
+// 3.1.3.2.4: a will is published with its Message Expiry Interval, also from a session that never expires.
+func TestWillKeepsItsMessageExpiry(t *testing.T) {
+	const interval = 3600
+	topic := name("will")
+	watcher := open(t, shared, clean(wire.V5))
+	watcher.mustSubscribe(topic, 1)
+	req := v5(name("device"))
+	req.SessionExpiry = 1<<32 - 1
+	req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
+	req.Will.RawProperties = wire.AppendFour(nil, wire.PropMessageExpiry, interval)
+
+	_ = open(t, shared, req).Close()
+
+	got := watcher.WantMessages(true, "gone")[0].Properties
+	if !got.Next() || got.ID != wire.PropMessageExpiry || got.Num > interval || got.Num < interval/2 {
+		t.Errorf("the will's first property: got %d with the value %d, want an expiry of about %d", got.ID, got.Num, interval)
+	}
+}
