@@ -12,7 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
-	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -109,7 +108,7 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 			value = shovel.RestartTTL(v, value)
 		case name == kernel.HeaderTable:
 			opt.Fields = fieldtable.FieldsOf(binaryheader.Decode(nil, value))
-		case name == amqpmessage.HeaderRouted:
+		case name == kernel.HeaderRouted:
 			if string(value) == r.Name {
 				return "", opt, errors.New("the record has passed this route before")
 			}
@@ -143,6 +142,6 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 	if !own {
 		add(kernel.HeaderFromKafka, headerTrue)
 	}
-	add(amqpmessage.HeaderRouted, []byte(r.Name))
+	add(kernel.HeaderRouted, []byte(r.Name))
 	return string(t.address), opt, nil
 }
