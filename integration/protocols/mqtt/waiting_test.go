@@ -39,18 +39,23 @@ func TestMessageExpiresWhileItWaitsForTheWindow(t *testing.T) {
 	})
 }
 
-func TestUnsubscribeDropsOnlyItsOwnWaitingMessages(t *testing.T) {
+func TestUnsubscribeKeepsTheWaitingMessagesOfOtherFilters(t *testing.T) {
 	t.Parallel()
 	wiretest.InBothVersions(t, func(t *testing.T, version byte) {
 		removed, kept := name("removed"), name("kept")
 		publisher, subscriber, held := withFullWindow(t, version, removed)
 		subscriber.mustSubscribe(kept, 1)
-		publisher.Publish(removed, "dropped")
+		publisher.Publish(removed, "unsubscribed")
 		publisher.Publish(kept, "kept")
 
 		subscriber.Unsubscribe(removed)
 		subscriber.Puback(held, wire.Success)
 
+		// An MQTT 3 client gets one copy for all its filters, so the other subscription might have needed this one.
+		// The server may go on to deliver it (3.10.4).
+		if version == wire.V311 {
+			subscriber.WantMessages(true, "unsubscribed")
+		}
 		subscriber.WantMessages(true, "kept")
 		subscriber.Ping()
 	})

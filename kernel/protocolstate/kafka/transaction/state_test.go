@@ -255,7 +255,8 @@ func TestProducerCanGoOnAfterTheNodeLackedMemory(t *testing.T) {
 		{"a later step is aborted", open, larger, kernel.CodeTooLarge},
 	} {
 		accounts := account.NewLedger()
-		accounts.SetLimit(1)
+		accounts.SetLimit(64 << 20)
+		accounts.Of("neighbour").Add(account.Buffers, 64<<20)
 		ids := newTable(t.Context(), accounts)
 		e := &entry{key: key{tenant: tenantKey{name: "a"}, id: "producer"}, record: c.current}
 
