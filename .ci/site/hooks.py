@@ -4,6 +4,8 @@ import logging
 import re
 from pathlib import Path
 
+from mkdocs.structure.files import File
+
 log = logging.getLogger("mkdocs.hooks")
 
 LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+)(#[^)]*)?\)")
@@ -11,19 +13,37 @@ LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+)(#[^)]*)?\)")
 # A search should find the pages that teach a subject before those that specify it or describe its code.
 SEARCH_WEIGHTS = {"concepts.md": 8, "guides/": 4, "tutorial/": 4, "internals/": 0.2}
 
+HERE = Path(__file__).parent
+ASSETS = [HERE / "site.css", HERE / "site.js", HERE / "../../protocols/admin/console/static/logo.svg"]
+
+# Inline code without a space is a name. A longer one could be wider than a small screen.
+NAME = re.compile(r"<code>([^\s<]{1,48})</code>")
+
 
 def on_config(config):
-    """Makes the navigation from the headings and links of the index."""
-    config.nav = section = [{"Contents": "README.md"}]
-    for line in Path(config.docs_dir, "README.md").read_text().splitlines():
-        if line.startswith("##"):
-            section = []
-            config.nav.append({line.lstrip("# "): section})
-        elif re.match(r"-|\d+\.", line):
-            pages = [(title, path) for title, path, _ in LINK.findall(line) if path.endswith(".md") and not path.startswith("..")]
-            section.extend({title: path} for title, path in pages)
+    """Makes the navigation from the index. Its headings become tabs, and their subheadings become sections."""
+    section = tab = [{"Contents": "README.md"}]
+    config.nav = [{"Start": tab}]
+    listed = set()
 
-    config.nav = [entry for entry in config.nav if all(entry.values())]
+    for line in Path(config.docs_dir, "README.md").read_text().splitlines():
+        if line.startswith("## "):
+            section = tab = []
+            config.nav.append({line.lstrip("# "): tab})
+        elif line.startswith("### "):
+            section = []
+            tab.append({line.lstrip("# "): section})
+        elif re.match(r"-|\d+\.", line):
+            for title, path, _ in LINK.findall(line):
+                if path.endswith(".md") and not path.startswith("..") and path not in listed:
+                    listed.add(path)
+                    section.append({title[0].upper() + title[1:]: path})
+
+
+def on_files(files, config):
+    """Adds the files that are kept outside docs/."""
+    for path in ASSETS:
+        files.append(File.generated(config, f"assets/{path.name}", abs_src_path=str(path.resolve())))
 
 
 def on_page_markdown(markdown, page, config, files):
@@ -45,3 +65,9 @@ def on_page_markdown(markdown, page, config, files):
         return f"[{title}]({config.repo_url}/blob/main/{target.relative_to(docs.parent)}{anchor})"
 
     return LINK.sub(rewrite, markdown)
+
+
+def on_post_page(html, page, config):
+    """Keeps names on one line, and gives the search dialog the label that screen readers need."""
+    html = NAME.sub(r'<code class="name">\1</code>', html)
+    return html.replace('role="dialog"', 'role="dialog" aria-label="Search"')

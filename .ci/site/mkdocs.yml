@@ -10,7 +10,28 @@ hooks: [hooks.py]
 theme:
   name: material
   font: false
-  features: [content.code.copy, navigation.sections, search.highlight, search.suggest]
+  logo: assets/logo.svg
+  favicon: assets/logo.svg
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: custom
+      accent: custom
+      toggle:
+        icon: material/weather-night
+        name: Switch to dark mode
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: custom
+      accent: custom
+      toggle:
+        icon: material/weather-sunny
+        name: Switch to light mode
+  features: [content.code.copy, navigation.footer, navigation.tabs, navigation.sections, search.highlight, search.suggest]
+
+# hooks.py adds these files and the logo.
+extra_css: [assets/site.css]
+extra_javascript: [assets/site.js]
 
 # offline lets the search work without a web server.
 plugins: [search, offline]
