@@ -99,3 +99,17 @@ func GetBytes(ctx context.Context, s Store, key string, limit int64) ([]byte, er
 func BackupFileKey(cluster string, sum Checksum) string {
 	return cluster + "/backups/files/" + sum.String()
 }
+
+// ReadOnly returns a view of s whose writes and deletions fail with ErrUnavailable and the given reason.
+func ReadOnly(s Store, reason string) Store {
+	return readOnly{s, fmt.Errorf("%w: %s", ErrUnavailable, reason)}
+}
+
+type readOnly struct {
+	Store
+	refusal error
+}
+
+func (r readOnly) Put(context.Context, string, io.ReaderAt, int64, Checksum) error { return r.refusal }
+func (r readOnly) Delete(context.Context, string) error                            { return r.refusal }
+func (r readOnly) Copy(context.Context, string, string) error                      { return r.refusal }

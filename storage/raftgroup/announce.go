@@ -21,7 +21,7 @@ func (g *Group) AnnounceCommit() {
 		return
 	}
 
-	commit := g.CommitIndex()
+	commit := g.limitCommit(g.CommitIndex())
 	term, err := g.cfg.Group.Term(commit)
 	if err != nil {
 		return // the log was compacted, so there are newer commits

@@ -29,7 +29,7 @@ type catchUpTransport struct {
 	last        func() uint64                         // last index of the local log
 	most        uint64                                // entries per append
 	extendBatch func(*raft.AppendEntriesRequest, int) // see Group.extendBatch
-	synced      func(uint64) uint64                   // see wal.Group.LimitToSynced
+	synced      func(uint64) uint64                   // see Group.limitCommit
 	onSend      func(string, uint64) func(bool)       // see Config.OnSend
 
 	period time.Duration // heartbeat period
@@ -127,6 +127,10 @@ func (t *catchUpTransport) AppendEntries(
 	begin := time.Now()
 	complete, err := t.appendInParts(id, addr, req, resp)
 	took := time.Since(begin)
+	toStandby := !beat && IsStandby(string(id))
+	if toStandby {
+		time.Sleep(standbyPause - took)
+	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,6 +145,9 @@ func (t *catchUpTransport) AppendEntries(
 		p.beat, p.fast = begin, err == nil && took <= t.period/fastDivisor
 	} else {
 		p.batchLimit = nextBatchLimit(len(req.Entries), err == nil && resp.Success)
+	}
+	if toStandby && err == nil && resp.Success {
+		p.batchLimit = standbyEntries
 	}
 
 	switch {
@@ -274,7 +281,7 @@ func (t *catchUpTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.Ser
 	t.mu.Lock()
 	has := t.of(id).has
 	t.mu.Unlock()
-	if t.last() > has+2*t.most {
+	if t.last() > has+2*t.most || IsStandby(string(id)) {
 		return nil, raft.ErrPipelineReplicationNotSupported // the library continues with synchronous appends
 	}
 	p, err := t.leaseTransport.AppendEntriesPipeline(id, addr)
@@ -340,8 +347,12 @@ func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
 	for _, e := range entries {
 		size += len(e.Data)
 	}
+	maxBytes := catchUpBytes
+	if limit == standbyEntries {
+		maxBytes = standbyBytes
+	}
 	for next := entries[len(entries)-1].Index + 1; next <= req.LeaderCommitIndex &&
-		len(entries) < limit && size < catchUpBytes; next++ {
+		len(entries) < limit && size < maxBytes; next++ {
 		e := new(raft.Log)
 		if g.store.GetLog(next, e) != nil {
 			break // the library hits the same error on its next append

@@ -49,6 +49,13 @@ type Config struct {
 	// calls end when the transfer is over. OnSend may be nil.
 	OnSend func(to string, index uint64) (end func(arrived bool))
 
+	// SealHolds reports whether the seal with a token is still in force; see Group.Seal. It must not block. With nil,
+	// none is.
+	SealHolds func(token string) bool
+
+	// ApplyLimits is set on a standby, and shared by all its groups.
+	ApplyLimits *ApplyLimits
+
 	// Mono is the monotonic clock of the lease, in nanoseconds from any origin. The
 	// default origin is the call to Open.
 	Mono func() int64
@@ -84,6 +91,9 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("raftgroup: Group, Checkpoints, Machine and NodeID are required")
 	}
 
+	if c.SealHolds == nil {
+		c.SealHolds = func(string) bool { return false }
+	}
 	if c.KeepBytes == 0 {
 		c.KeepBytes = 64 << 20
 	}

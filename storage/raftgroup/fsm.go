@@ -30,6 +30,9 @@ type fsm struct {
 	entries    []Entry                       // reused
 	responses  []any                         // reused; all nil
 
+	hold atomic.Pointer[Hold]   // may be nil
+	seal atomic.Pointer[string] // see Group.CommittedSeal; may be nil
+
 	mu      sync.Mutex
 	configs []configuration // ascending by index; each is valid until the next
 }
@@ -57,6 +60,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		return slices.Repeat([]any{f.halted}, len(logs))
 	}
 
+	f.awaitRelease(logs[len(logs)-1].Index)
 	applied := f.applied.Load()
 	f.entries = f.entries[:0]
 	for _, l := range logs {
@@ -67,7 +71,9 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		applied = l.Index
 		switch l.Type {
 		case raft.LogCommand:
-			f.entries = append(f.entries, Entry{Index: l.Index, Term: l.Term, Data: l.Data})
+			if f.noteCommand(l) {
+				f.entries = append(f.entries, Entry{Index: l.Index, Term: l.Term, Data: l.Data})
+			}
 		case raft.LogConfiguration:
 			f.mu.Lock()
 			f.configs = append(f.configs, configuration{l.Index, l.Data})

@@ -35,6 +35,8 @@ type Group struct {
 	startMu   sync.Mutex
 	replayEnd uint64
 
+	proposedSeal atomic.Pointer[string] // the token of the last call of Seal; may be nil
+
 	collector collector
 	verifier  verifier
 	syncer    *syncer
@@ -118,6 +120,8 @@ func (g *Group) start(c checkpoint.Meta) error {
 		return err
 	}
 
+	g.cfg.ApplyLimits.endInstall(g.cfg.Group.ID(), c.Index) // every installation ends with a start
+
 	trans, err := g.transport()
 	if err != nil {
 		return err
@@ -145,7 +149,7 @@ func (g *Group) newLibrary(trans raft.Transport) (_ *raft.Raft, err error) {
 	g.startMu.Lock()
 	defer g.startMu.Unlock()
 	g.replayEnd = g.AppliedIndex()
-	r, err := raft.NewRaft(g.raftConfig(), g.fsm, retryingStore{g.store, g}, g.store, snapshots{g.cfg.Checkpoints}, trans)
+	r, err := raft.NewRaft(g.raftConfig(), g.fsm, retryingStore{g.store, g}, g.store, g.snapshots(), trans)
 	if err != nil {
 		return nil, err
 	}
@@ -182,6 +186,7 @@ func (g *Group) transport() (raft.Transport, error) {
 	peers = &campaignTransport{peerTransport: inbound, g: g}
 	peers = &muteTransport{peerTransport: peers, lease: g.lease}
 	sent := newCatchUpTransport(&leaseTransport{peers, g.lease}, g.LastIndex, g.extendBatch, &g.cfg)
+	sent.synced = g.limitCommit
 	g.sent.Store(sent)
 	return sent, nil
 }
@@ -377,6 +382,7 @@ func (g *Group) Close() error {
 	err := shutdown.Error()
 	g.syncer.close()
 	g.collector.close()
+	g.cfg.ApplyLimits.forget(g.cfg.Group.ID())
 	if err != nil {
 		return fmt.Errorf("raftgroup: close: %w", err)
 	}

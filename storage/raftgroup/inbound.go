@@ -86,6 +86,7 @@ func (t *inboundTransport) run(stopped <-chan struct{}) {
 
 		select {
 		case rpc := <-incoming:
+			t.limitApply(rpc)
 			if heartbeatOf(rpc) != nil {
 				election.postpone()
 			}
@@ -130,6 +131,14 @@ func (t *inboundTransport) admit(rpc raft.RPC) (queued bool) {
 	}
 	t.queue = append(t.queue, rpc)
 	return true
+}
+
+// limitApply hides from the library the commits that a standby may not apply yet.
+func (t *inboundTransport) limitApply(rpc raft.RPC) {
+	limits := t.g.cfg.ApplyLimits
+	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && limits != nil {
+		req.LeaderCommitIndex = limits.limitCommit(t.g.cfg.Group.ID(), req.LeaderCommitIndex)
+	}
 }
 
 // answerQueued answers the requests that need not wait for the busy library.

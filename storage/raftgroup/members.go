@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Servers returns the members, as of the newest configuration in the log.
+// Servers returns the members other than standbys, as of the newest configuration in the log.
 func (g *Group) Servers() []Server {
 	return convertServers(g.raft.Load().GetConfiguration().Configuration().Servers)
 }
@@ -24,7 +24,7 @@ func convertServers(servers []raft.Server) []Server {
 	for i, s := range servers {
 		out[i] = Server{ID: string(s.ID), Address: string(s.Address), Learner: s.Suffrage != raft.Voter}
 	}
-	return out
+	return withoutStandbys(out)
 }
 
 // voters returns the other voters.
@@ -32,10 +32,11 @@ func (g *Group) voters() []Server {
 	return slices.DeleteFunc(g.Servers(), func(s Server) bool { return s.Learner || s.ID == g.cfg.NodeID })
 }
 
-// Alone reports whether this node is the only member in the newest configuration.
+// Alone reports whether this node is the only member in the newest configuration, apart from standbys. No other node can
+// then lead. See also OnlyCopy.
 func (g *Group) Alone() bool {
-	servers := g.raft.Load().GetConfiguration().Configuration().Servers
-	return len(servers) == 1 && string(servers[0].ID) == g.cfg.NodeID
+	servers := g.Servers()
+	return len(servers) == 1 && servers[0].ID == g.cfg.NodeID
 }
 
 // Sole reports whether an encoded configuration has nodeID as its only member.

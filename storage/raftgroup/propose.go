@@ -22,7 +22,7 @@ func (g *Group) Propose(data []byte, failed func(error)) {
 	g.gate.RLock()
 	defer g.gate.RUnlock()
 	o := outcome{failed: failed}
-	if !g.stopped {
+	if !g.stopped && !g.Sealed() {
 		g.inflight.Add(1)
 		o.future = g.raft.Load().Apply(data, 0)
 	}
@@ -178,6 +178,7 @@ func (b barrierFuture) Error() error {
 // VerifyLeader confirms with a quorum that this node was the leader at the time of the
 // call. Concurrent calls share one round trip.
 func (g *Group) VerifyLeader(ctx context.Context) error {
+	begun := g.lease.now()
 	done := make(chan error, 1)
 	if !g.verifier.ask(done) {
 		return ErrClosed
@@ -186,6 +187,9 @@ func (g *Group) VerifyLeader(ctx context.Context) error {
 	case err := <-done:
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrNotLeader, err)
+		}
+		if len(g.Standbys()) > 0 {
+			return g.awaitVoters(ctx, begun)
 		}
 		return nil
 	case <-ctx.Done():

@@ -84,7 +84,7 @@ func configurationOf(servers []Server) raft.Configuration {
 	var conf raft.Configuration
 	for _, srv := range servers {
 		suffrage := raft.Voter
-		if srv.Learner {
+		if srv.Learner || IsStandby(srv.ID) { // the entry of a split does not say who votes
 			suffrage = raft.Nonvoter
 		}
 		conf.Servers = append(conf.Servers, raft.Server{
@@ -107,7 +107,7 @@ func BootstrapLog(log *wal.Group, restored checkpoint.Meta, servers []Server) er
 func (g *Group) DispatchedIndex() uint64 { return g.fsm.dispatched.Load() }
 
 // Entries calls fn for the committed entries from..to, to copy the group without its other
-// members. Configuration entries are replaced by no-ops. fn owns each entry. An error
+// members. Configurations and seals are replaced by no-ops. fn owns each entry. An error
 // matching raft.ErrLogNotFound means that the log was truncated concurrently.
 func (g *Group) Entries(from, to uint64, fn func(*raft.Log) error) error {
 	for i := from; i <= to; i++ {
@@ -115,7 +115,7 @@ func (g *Group) Entries(from, to uint64, fn func(*raft.Log) error) error {
 		if err := g.cfg.Group.GetLog(i, l); err != nil {
 			return fmt.Errorf("raftgroup: entry %d of group %d: %w", i, g.cfg.Group.ID(), err)
 		}
-		if l.Type == raft.LogConfiguration {
+		if l.Type == raft.LogConfiguration || isSeal(l) {
 			l = &raft.Log{Index: l.Index, Term: l.Term, Type: raft.LogNoop, AppendedAt: l.AppendedAt}
 		}
 		if err := fn(l); err != nil {
@@ -215,7 +215,7 @@ func Commands(log *wal.Group, after uint64, fn func(Entry) error) error {
 		if err := log.GetLog(i, &l); err != nil {
 			return fmt.Errorf("raftgroup: entry %d of group %d: %w", i, log.ID(), err)
 		}
-		if l.Type != raft.LogCommand {
+		if l.Type != raft.LogCommand || isSeal(&l) {
 			continue
 		}
 		if err := fn(Entry{Index: l.Index, Term: l.Term, Data: l.Data}); err != nil {

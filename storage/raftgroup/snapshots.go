@@ -11,7 +11,15 @@ import (
 )
 
 // snapshots adapts the checkpoint store to raft.SnapshotStore.
-type snapshots struct{ store *checkpoint.Store }
+type snapshots struct {
+	store  *checkpoint.Store
+	group  uint32
+	limits *ApplyLimits // may be nil
+}
+
+func (g *Group) snapshots() snapshots {
+	return snapshots{store: g.cfg.Checkpoints, group: g.cfg.Group.ID(), limits: g.cfg.ApplyLimits}
+}
 
 var _ raft.SnapshotStore = snapshots{}
 
@@ -78,15 +86,25 @@ func (s snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Con
 	if err != nil {
 		return nil, err
 	}
-	return sink{w}, nil
+	if err := s.limits.beginInstall(s.group); err != nil {
+		return nil, errors.Join(err, w.Abort())
+	}
+	return sink{w, s}, nil
 }
 
 // sink implements raft.SnapshotSink.
-type sink struct{ *checkpoint.Writer }
+type sink struct {
+	*checkpoint.Writer
+	of snapshots
+}
 
-func (s sink) ID() string    { return s.Meta().ID() }
-func (s sink) Close() error  { return s.Commit() }
-func (s sink) Cancel() error { return s.Abort() }
+func (s sink) ID() string   { return s.Meta().ID() }
+func (s sink) Close() error { return s.Commit() }
+
+func (s sink) Cancel() error {
+	s.of.limits.endInstall(s.of.group, 0)
+	return s.Abort()
+}
 
 // Install installs a checkpoint fetched from another member outside Raft, for a follower
 // whose own checkpoint is unusable. Log entries after it are kept if they match. The
@@ -106,6 +124,9 @@ func (g *Group) Install(w *checkpoint.Writer) error {
 		return errors.Join(fmt.Errorf(
 			"raftgroup: group %d cannot install checkpoint %s: the node is the leader or has a newer one",
 			g.cfg.Group.ID(), meta.ID()), w.Abort())
+	}
+	if err := g.cfg.ApplyLimits.beginInstall(g.cfg.Group.ID()); err != nil {
+		return errors.Join(err, w.Abort())
 	}
 	if err := old.Shutdown().Error(); err != nil {
 		return g.broken(errors.Join(err, w.Abort()))

@@ -108,7 +108,7 @@ func (g *Group) TruncatePrefix(index uint64) error {
 }
 
 func (g *Group) keepBytes() int64 {
-	if g.Alone() {
+	if g.OnlyCopy() {
 		return g.cfg.KeepBytes
 	}
 	return g.cfg.KeepPeers

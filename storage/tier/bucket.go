@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -35,9 +37,11 @@ type Config struct {
 	Settings
 	Store   objectstore.Store
 	Cluster string // the cluster ID, under which the objects lie
-	// Former lists the IDs that the cluster has had before. Their objects are copied when needed,
+	// Former lists the IDs that the cluster has had before. Their objects are read until they have been copied,
 	// and never deleted.
 	Former []string
+	// ReadOnly means that the objects belong to other nodes. This node uploads, repairs and deletes none.
+	ReadOnly bool
 	// Home records the location of the cluster's objects. If it is nil, the location of Store is not checked.
 	Home   Home
 	Logger zerolog.Logger
@@ -177,7 +181,11 @@ func transferContext(ctx context.Context, size int64) (context.Context, context.
 func (b *Bucket) verify(ctx context.Context, key string, r log.RemoteSegment) error {
 	ctx, cancel := transferContext(ctx, r.Size)
 	defer cancel()
-	body, err := b.cfg.Store.Get(ctx, key, 0, -1)
+	get := b.cfg.Store.Get
+	if b.cfg.ReadOnly { // it never has a copy of its own
+		get = b.get
+	}
+	body, err := get(ctx, key, 0, -1)
 	if err != nil {
 		return err
 	}
@@ -190,6 +198,17 @@ func (b *Bucket) verify(ctx context.Context, key string, r log.RemoteSegment) er
 	return err
 }
 
+// get reads a segment's object. If that has not been copied yet, it reads the one under a former cluster ID.
+func (b *Bucket) get(ctx context.Context, key string, pos, size int64) (io.ReadCloser, error) {
+	body, err := b.cfg.Store.Get(ctx, key, pos, size)
+	for _, former := range slices.Backward(b.cfg.Former) {
+		if errors.Is(err, objectstore.ErrNotFound) {
+			body, err = b.cfg.Store.Get(ctx, former+strings.TrimPrefix(key, b.cfg.Cluster), pos, size)
+		}
+	}
+	return body, err
+}
+
 // readFull fills the buffers, in order, with the bytes of an object from pos on.
 func (b *Bucket) readFull(ctx context.Context, key string, pos int64, buffers ...[]byte) error {
 	var size int64
@@ -200,7 +219,7 @@ func (b *Bucket) readFull(ctx context.Context, key string, pos int64, buffers ..
 	ctx, cancel := transferContext(ctx, size)
 	defer cancel()
 
-	body, err := b.cfg.Store.Get(ctx, key, pos, size)
+	body, err := b.get(ctx, key, pos, size)
 	if err != nil {
 		return err
 	}

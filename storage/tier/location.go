@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -52,8 +53,20 @@ func (b *Bucket) claimLocation(ctx context.Context) error {
 
 // Absent returns the keys of the replica's live remote segments that the configured location lacks.
 func (m *Manager) Absent(ctx context.Context) (keys []string, err error) {
+	var live []log.SegmentMeta
+	for _, st := range m.replica.Log().Segments() {
+		if st.Remote && isLive(st) {
+			live = append(live, st.SegmentMeta)
+		}
+	}
+	return Absent(ctx, m.bucket.cfg.Store, m.bucket.cfg.Cluster, m.group, live)
+}
+
+// Absent returns the keys of those segments of a cluster's data group that a store lacks.
+func Absent(ctx context.Context, s objectstore.Store, cluster string, group uint32, list []log.SegmentMeta) (keys []string, err error) {
+	prefix := groupPrefix(cluster, group)
 	sizes := make(map[string]int64)
-	err = m.bucket.cfg.Store.List(ctx, m.prefix, func(o objectstore.Info) error {
+	err = s.List(ctx, prefix, func(o objectstore.Info) error {
 		sizes[o.Key] = o.Size
 		return nil
 	})
@@ -61,8 +74,8 @@ func (m *Manager) Absent(ctx context.Context) (keys []string, err error) {
 		return nil, err
 	}
 
-	for _, st := range m.replica.Log().Segments() {
-		if key := m.Key(st.SegmentMeta); st.Remote && isLive(st) && sizes[key] != st.Size {
+	for _, meta := range list {
+		if key := prefix + objectName(meta); sizes[key] != meta.Size {
 			keys = append(keys, key)
 		}
 	}

@@ -184,6 +184,9 @@ func (m *Manager) Step(ctx context.Context) (progress bool) {
 	l := m.replica.Log()
 	progress = m.fetchSummaries(ctx, l)
 	term := m.replica.Term()
+	if m.bucket.cfg.ReadOnly {
+		term = 0 // all that a leader adds is to write and delete objects
+	}
 	if term != 0 {
 		m.report(m.collect(ctx, l, term), "failed to delete or list objects; will retry")
 	}

@@ -3,6 +3,7 @@ package tier
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/log"
@@ -107,6 +108,13 @@ func (m *Manager) repair(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 
 // replace writes a damaged object again from the first intact copy.
 func (m *Manager) replace(ctx context.Context, l *log.Log, r log.RemoteSegment, local bool) error {
+	switch readOnly := m.bucket.cfg.ReadOnly; {
+	case readOnly && local:
+		return fmt.Errorf("object %s is damaged or absent, and this node writes no objects", m.Key(r.SegmentMeta))
+	case readOnly:
+		return errNoCopy
+	}
+
 	source := "this replica"
 	var err error
 	if !local {

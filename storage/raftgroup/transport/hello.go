@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/trivium-mq/trivium/storage/codec"
 )
@@ -44,6 +45,13 @@ type Identity struct {
 	Address     string // advertised address, host:port
 	Versions    Versions
 }
+
+// StandbySuffix ends the Raft ID of a standby. The role is part of the ID, because it is fixed for a data directory,
+// and each Raft group must know it without the catalog.
+const StandbySuffix = "-standby"
+
+// IsStandby reports whether a Raft ID is that of a standby.
+func IsStandby(raftID string) bool { return strings.HasSuffix(raftID, StandbySuffix) }
 
 // Versions describes the cluster versions of a node.
 type Versions struct {
@@ -91,6 +99,8 @@ const (
 	CodeNotLeader        // the request must go to the leader
 	CodeUnreachable      // the node is unreachable at its advertised address
 	CodeVersion          // the node's program does not support the cluster version
+	CodeReplaced         // the intended node has left to replace the cluster; the reason names its former identity
+	CodeStandby          // the node cannot be the cluster's standby
 )
 
 var errHello = errors.New("transport: invalid hello: the peer is not a cluster node")

@@ -41,6 +41,10 @@ func (p *peerSamples) fastest() time.Duration { return slices.Min(p.took[:]) }
 
 // observe records the times of a request and of its response.
 func (r *roundTrips) observe(id raft.ServerID, sent, answered time.Time) {
+	if IsStandby(string(id)) {
+		return // no quorum includes it
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
