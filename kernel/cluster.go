@@ -12,6 +12,7 @@ type ClusterStatus struct {
 	Refused string // why the cluster rejected that node; empty if it did not
 	Nodes   []ClusterNode
 	Groups  []ClusterGroup
+	Standby *StandbyStatus // nil if the cluster has none; it is not among Nodes
 
 	ReplicationFactor int // the replicas that a data group should have, if there are enough nodes
 
@@ -79,6 +80,39 @@ type ClusterNode struct {
 
 // WrongClock reports whether the node's system clock disagrees with the cluster's time.
 func (n *ClusterNode) WrongClock() bool { return n.ClockOffset.Abs() > ClockTolerance }
+
+// StandbyState says what a standby is doing.
+type StandbyState string
+
+// States of a standby.
+const (
+	StandbyFollowing   StandbyState = "following" // has a whole copy, and advances it
+	StandbyCopying     StandbyState = "copying"   // fetches checkpoints and segments, and keeps its last whole copy, if any
+	StandbyUnreachable StandbyState = "unreachable"
+)
+
+// StandbyLagLimit is the lag from which a standby counts as behind.
+const StandbyLagLimit = 10 * time.Second
+
+// StandbyStatus describes a node that keeps a copy of the whole cluster, and serves no clients until it is promoted.
+type StandbyStatus struct {
+	Name, Address, Version string
+	State                  StandbyState
+	// Reached is the time of the state that a promotion would give. It is zero if there is no such state, or if the
+	// standby has not answered since this node started.
+	Reached  time.Time
+	Waiting  string   // why Reached does not advance; may be empty
+	Warnings []string // what else could harm a promotion
+	Switch   string   // "sealed" or "handed over" while a planned switch stops the cluster's writes
+}
+
+// Lag returns the age of the state that a promotion would give, and false if that is unknown.
+func (s *StandbyStatus) Lag() (time.Duration, bool) {
+	if s.Reached.IsZero() {
+		return 0, false
+	}
+	return max(Now().Sub(s.Reached), 0), true
+}
 
 // NodeRemoval is the progress of a node's removal.
 type NodeRemoval struct {

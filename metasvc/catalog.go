@@ -54,6 +54,8 @@ type Config struct {
 	// Transport creates the transport to other nodes. It is nil on a single node.
 	Transport func() (raft.Transport, error)
 	Timing    raftgroup.Timing
+	// ApplyLimits is nil unless the node is a standby.
+	ApplyLimits *raftgroup.ApplyLimits
 	// OnLead is called sequentially on every leadership change. It must not block and may
 	// be nil.
 	OnLead func(raftgroup.Leadership)
@@ -130,6 +132,7 @@ func Open(cfg Config) (*Catalog, error) {
 		Bootstrap:        cfg.Bootstrap,
 		Transport:        cfg.Transport,
 		Timing:           cfg.Timing,
+		ApplyLimits:      cfg.ApplyLimits,
 		Watch:            c.watch,
 		OnFailure:        c.fail,
 		Logger:           cfg.Logger,

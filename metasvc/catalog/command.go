@@ -36,6 +36,9 @@ func (c *Command) Apply(s *State, term uint64) (*State, Result, error) {
 	if c.Term != 0 && c.Term != term {
 		return s, Result{Revision: s.revision}, kernel.NewError(kernel.CodeUnavailable, "the catalog's leader has changed")
 	}
+	if err := s.checkSwitch(c.Ops); err != nil {
+		return s, Result{Revision: s.revision}, err
+	}
 	return s.Apply(c.Ops)
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 const (
@@ -40,7 +41,7 @@ type RemovedNode struct {
 
 // PutNode adds or updates a member. Draining and Leaving apply only to a new member. It fails with CodeExists if the ID
 // belongs to another data directory, CodeNotAllowed if the Raft ID was removed, CodePrecondition if the node does not
-// support the cluster version, and CodeLimit at MaxNodes.
+// support the cluster version, and CodeLimit at MaxNodes or for a second standby.
 type PutNode struct{ Node Node }
 
 // LeaveNode starts the permanent removal of a member, which then leaves its Raft groups, or
@@ -62,7 +63,8 @@ type DrainNode struct {
 }
 
 // ForgetNodes drops all current and removed members and ends all processes, so that the
-// catalog can start a new cluster. It also drops the pending splits, for which a single node has no use.
+// catalog can start a new cluster. It also drops the pending splits, for which a single node has no use, and
+// ends a Switch.
 type ForgetNodes struct{}
 
 // putRemoved restores a RemovedNode from a snapshot.
@@ -85,6 +87,8 @@ func (op PutNode) apply(s *State, res *Result) error {
 		return kernel.Errorf(kernel.CodeExists, "node", n.ID, "node is a member with another data directory")
 	case ok:
 		n.Draining, n.Leaving = old.Draining, old.Leaving
+	case transport.IsStandby(n.Raft) && s.Standby() != nil:
+		return kernel.Errorf(kernel.CodeLimit, "node", n.ID, "the cluster already has a standby")
 	case s.nodes.Len() >= MaxNodes:
 		return kernel.Errorf(kernel.CodeLimit, "node", n.ID, "the cluster has reached its limit of %d nodes", MaxNodes)
 	}
@@ -141,14 +145,34 @@ func (op ForgetNodes) apply(s *State, res *Result) error {
 	s.LeaseHolders(func(p Process) { s.endProcess(p.ID, res) })
 	s.nodes, s.removed = pmap.Map[*Node]{}, pmap.Map[*RemovedNode]{}
 	s.splits = pmap.Map[*Split]{}
+	s.endSwitch()
 	return res.changed(op)
 }
 
 // Node returns a member by its id.
 func (s *State) Node(id string) (*Node, bool) { return s.nodes.Get(id) }
 
-// Nodes calls fn for every member, by id.
-func (s *State) Nodes(fn func(*Node)) { s.nodes.Each(fn) }
+// Nodes calls fn for every member but the standby, by id.
+func (s *State) Nodes(fn func(*Node)) {
+	s.nodes.Each(func(n *Node) {
+		if !transport.IsStandby(n.Raft) {
+			fn(n)
+		}
+	})
+}
+
+// AllNodes is like Nodes, but includes the standby.
+func (s *State) AllNodes(fn func(*Node)) { s.nodes.Each(fn) }
+
+// Standby returns the cluster's standby, or nil.
+func (s *State) Standby() (standby *Node) {
+	s.nodes.Each(func(n *Node) {
+		if transport.IsStandby(n.Raft) {
+			standby = n
+		}
+	})
+	return standby
+}
 
 // Removed reports whether the node with the given Raft ID was removed.
 func (s *State) Removed(raft string) bool { return s.removed.Has(raft) }

@@ -49,7 +49,7 @@ func (s *State) Write(w io.Writer) error {
 	}
 
 	// Each object follows those that it refers to.
-	s.Nodes(func(n *Node) { put(PutNode{*n}) })
+	s.AllNodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
 	s.LeaseHolders(func(p Process) { put(p) })
 	s.dataGroups.Each(func(g *DataGroup) { put(PutDataGroup{*g}) })

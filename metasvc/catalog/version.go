@@ -21,7 +21,7 @@ func (op RaiseVersion) apply(s *State, res *Result) error {
 	}
 
 	var behind []string
-	s.Nodes(func(n *Node) {
+	s.AllNodes(func(n *Node) {
 		if n.Supports.Max < op.Version {
 			behind = append(behind, fmt.Sprintf("node %s runs %s", n.ID, n.Version))
 		}
@@ -56,7 +56,7 @@ func (s *State) CommonVersion() (all, some version.Number) {
 		return version.Latest, version.Latest
 	}
 	all = ^version.Number(0)
-	s.Nodes(func(n *Node) {
+	s.AllNodes(func(n *Node) {
 		all = min(all, n.Supports.Max)
 		some = max(some, n.Supports.Max)
 	})

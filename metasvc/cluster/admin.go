@@ -35,6 +35,8 @@ func (mgr *Manager) drain(ctx context.Context, op *clusterpb.Operation) error {
 	switch {
 	case !ok:
 		return unknownNode(node)
+	case m == c.State().Standby():
+		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node %s is a standby, and can be stopped without a drain", node)
 	case op.Undo && m.Leaving:
 		return kernel.Errorf(kernel.CodePrecondition, "node", node,
 			"node %s is being removed: cancel that with trivium cluster remove %[1]s --cancel", node)

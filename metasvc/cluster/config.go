@@ -34,6 +34,15 @@ type Config struct {
 	// Former is this node's previous identity, set when it rejoins after data corruption.
 	// That member is removed during the join. It is nil otherwise.
 	Former *Former
+	// FormerClusters are the IDs of the clusters that this node has left to form a new one. Replaces holds its identities
+	// in those whose nodes must stop. Promoted is set if it has been a standby.
+	FormerClusters []string
+	Replaces       []Former
+	Promoted       bool
+	// Standby returns the status of this node's copy. It is nil unless the node is a standby, and must not block.
+	Standby func() kernel.StandbyStatus
+	// ObjectLocation is the location of this node's object store, or empty.
+	ObjectLocation string
 	// TLS secures traffic between nodes. It may be nil only on a loopback address.
 	TLS *TLS
 	// FS and Dir locate peers.json, watermarks.json and heartbeat.json.

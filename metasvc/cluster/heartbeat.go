@@ -148,7 +148,7 @@ func (t *peerTable) anyLow() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, one := range t.list {
-		if one.info.GetLow() {
+		if one.info.GetLow() && one.info.Standby == nil {
 			return true
 		}
 	}
@@ -160,7 +160,7 @@ func (t *peerTable) anySlow() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, one := range t.list {
-		if one.info.GetSlow() && time.Since(one.at) <= statusTTL {
+		if one.info.GetSlow() && one.info.Standby == nil && time.Since(one.at) <= statusTTL {
 			return true
 		}
 	}
@@ -183,6 +183,10 @@ func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) er
 	}
 
 	mgr.crashes.noteAccepted(c, h.From)
+	if err := mgr.refuseReplaced(h); err != nil {
+		return err
+	}
+
 	mgr.noteForeignHello(h)
 	self := mgr.Self()
 	if err := checkVersions(self, h.From); err != nil && (h.To == "" || h.To == self.Raft) {
@@ -250,7 +254,8 @@ func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, w
 // Certificates name only the node ID, so without this check one certificate could
 // impersonate every member.
 func checkRaftID(id Identity) error {
-	if id.Node != "" && (id.Raft == id.Node || id.Raft == RaftName(id.Node, id.Incarnation)) {
+	joined := RaftName(id.Node, id.Incarnation)
+	if id.Node != "" && (id.Raft == id.Node || id.Raft == joined || id.Raft == joined+transport.StandbySuffix) {
 		return nil
 	}
 	return &Refusal{
@@ -360,7 +365,7 @@ func (mgr *Manager) checkMembership(id Identity) error {
 	}
 
 	var taken *Refusal
-	s.Nodes(func(m *catalog.Node) {
+	s.AllNodes(func(m *catalog.Node) {
 		if m.Raft == id.Raft && m.ID != id.Node {
 			taken = &Refusal{
 				Code:   transport.CodeOther,
@@ -424,7 +429,7 @@ func (mgr *Manager) resolve(raftID string) (string, error) {
 
 	if r := mgr.replicas.Load(); r != nil {
 		address := ""
-		r.Catalog.State().Nodes(func(m *catalog.Node) {
+		r.Catalog.State().AllNodes(func(m *catalog.Node) {
 			if m.Raft == raftID {
 				address = m.Address
 			}
@@ -475,7 +480,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info, asked time.Time) error 
 		refused = mgr.rollback.check(info)
 	}
 
-	if refused == nil {
+	if refused == nil && !raftgroup.IsStandby(info.Raft) {
 		mgr.recordClock(info, asked) // before the peer may replicate, and thus before this node may lead it
 	}
 
@@ -526,6 +531,7 @@ func (mgr *Manager) info() *Info {
 		info.DiskSize, info.DiskFree, info.DiskFloor = disk.Size, disk.Free, disk.Floor
 	}
 
+	info.Standby = mgr.ownStandbyStatus()
 	info.Zone = mgr.cfg.Zone
 	info.Rebalancing = mgr.balancer.status.Load()
 	info.MinClusterVersion, info.MaxClusterVersion = self.Versions.Min, self.Versions.Max
@@ -581,6 +587,10 @@ func (mgr *Manager) groupInfo(r *Replica) *GroupInfo {
 		} else {
 			one.Voters = append(one.Voters, s.ID)
 		}
+	}
+
+	for _, s := range r.Raft.Standbys() {
+		one.Standbys = append(one.Standbys, s.ID)
 	}
 
 	if r.MissingBytes != nil {

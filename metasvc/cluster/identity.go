@@ -50,7 +50,7 @@ func Final(err error) bool {
 	if !ok {
 		return false
 	}
-	return expelled(r) || r.Code == transport.CodeCluster || r.Code == transport.CodeCertificate
+	return expelled(r) || r.Code == transport.CodeCluster || r.Code == transport.CodeCertificate || r.Code == transport.CodeStandby
 }
 
 // Removed reports whether err rejects this node because it was removed from the cluster.

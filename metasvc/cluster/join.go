@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 
@@ -44,12 +46,15 @@ type JoinResponse struct {
 // node to their Raft groups. The caller must persist the JoinResponse before opening the
 // groups; until then the join can be repeated.
 //
-// A former member (Config.Former) never bootstraps. Neither does a node that has met a member,
+// A standby or a former member (Config.Former) never bootstraps. Neither does a node that has met a member,
 // now or during an earlier start. Errors are a [*Refusal] (see [Final]) or [ErrBootstrap].
 func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 	others, first := mgr.seeds()
 	// Only the first seed may create the cluster, so that nodes that start together do not create one each.
-	first = first && mgr.cfg.Former == nil
+	first = first && mgr.cfg.Former == nil && !mgr.isStandby()
+	if len(others) == 0 && mgr.isStandby() {
+		return JoinResponse{}, &Refusal{Code: transport.CodeStandby, Reason: "a standby needs the address of another node in cluster.join"}
+	}
 	if len(others) == 0 && mgr.cfg.Former != nil {
 		return JoinResponse{}, errors.New("cluster: cannot rejoin: no seeds are configured (cluster.join)")
 	}
@@ -206,6 +211,9 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 	defer cancel()
 
 	req := &clusterpb.JoinRequest{Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Zone: mgr.cfg.Zone}
+	seeds, _ := mgr.seeds()
+	req.FoundByStandby = len(seeds) == 0 && slices.ContainsFunc(mgr.peerCache.list(), peer.isStandby)
+	req.ObjectLocation = mgr.cfg.ObjectLocation
 	if f := mgr.cfg.Former; f != nil {
 		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
 	}
@@ -276,6 +284,9 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", err
 	}
 
+	if req.FoundByStandby && mgr.cfg.Promoted {
+		return "", errJoinsUnasked(self, from)
+	}
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
 		address, err := mgr.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {
@@ -287,7 +298,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 	if from.Node == "" || from.Raft == "" || from.Incarnation == "" || strings.ContainsAny(from.Node+from.Raft, "\x00/") {
 		return "", errors.New("missing or invalid node name")
 	}
-	if err := checkJoin(req, from); err != nil {
+	if err := cmp.Or(checkJoin(req, from), checkStandbyJoin(r.Catalog.State(), from, req)); err != nil {
 		return "", err
 	}
 
@@ -385,7 +396,7 @@ func unreachable(id Identity, err error) *Refusal {
 
 // Announce tells the peers that this member has restarted, and at which address. It
 // returns a [*Refusal] if the node is no longer a member, another process uses its
-// identity, or all seeds belong to another cluster. Unreachable peers are not an error;
+// identity, its cluster was replaced, or all seeds belong to another cluster. Unreachable peers are not an error;
 // status heartbeats inform them later.
 func (mgr *Manager) Announce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
@@ -403,12 +414,19 @@ func (mgr *Manager) Announce(ctx context.Context) error {
 	}
 
 	answers := make(chan error, len(targets))
+	var fencing sync.Map // Raft IDs of the members that claim to have replaced the cluster
 	for _, t := range targets {
 		mgr.work.Go(func() {
 			err := mgr.exchange(ctx, t.raft, t.address)
+			if Replaced(err) {
+				fencing.Store(t.raft, true)
+			}
 			r, ok := errors.AsType[*Refusal](err)
 			if !ok || (!(expelled(r) && r.From != "") && !(Final(r) && t.raft == "")) {
 				err = nil // another cluster at a cached address is irrelevant; at a seed address it may matter
+			}
+			if err != nil && r.Code == transport.CodeCluster && mgr.mayBeFormerMember(t.address) {
+				err = nil
 			}
 			answers <- err
 		})
@@ -422,6 +440,15 @@ func (mgr *Manager) Announce(ctx context.Context) error {
 			foreign = append(foreign, err)
 		} else if err != nil {
 			refused = err
+		}
+	}
+
+	for _, p := range mgr.peerCache.list() { // only now, when the other peers have answered
+		if _, claims := fencing.Load(p.Raft); !claims {
+			continue
+		}
+		if fence := mgr.confirmFence(p); fence != nil {
+			return fence
 		}
 	}
 	return mgr.checkForeignSeeds(refused, foreign, len(seeds))
@@ -464,7 +491,7 @@ func (mgr *Manager) observeJoin(v *view) {
 	}
 	own := v.replica(v.self, metasvc.CatalogGroup)
 	inCatalog := slices.Contains(own.Voters, v.self) || (isMember(own, v.self) && len(own.Voters) >= catalogVoters)
-	if inCatalog && (!mgr.joined.Load() || v.placed()) {
+	if mgr.isStandby() || (inCatalog && (!mgr.joined.Load() || v.placed())) {
 		close(mgr.joinComplete)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,7 @@ type Manager struct {
 	brokers   *brokerConns
 	clocks    clocks
 	balancer  balancer
+	cutter    cutter
 	throttle  *rate.Limiter // see placement.CopyRate
 	meter     atomic.Pointer[Meter]
 	loads     atomic.Pointer[map[uint32]kernel.Load]
@@ -60,6 +62,7 @@ type Manager struct {
 	contacted    chan peer     // a member that contacted this node before it joined; capacity 1
 	joinComplete chan struct{} // see JoinComplete
 	sending      chan struct{} // semaphore for outgoing segment streams
+	toStandby    chan struct{} // the same for the streams to a standby, which must not delay repairs
 	sends        sync.WaitGroup
 	stall        time.Duration // segmentStall
 
@@ -138,6 +141,8 @@ func newNode(cfg Config) (*Manager, error) {
 	n.crashes = &crashDetector{node: n, accepted: map[process]int{}, verdicts: map[string]verdict{}}
 	n.brokers = newBrokerConns(n)
 	n.balancer.mgr = n
+	n.cutter.mgr = n
+	n.toStandby = make(chan struct{}, maxSegmentStreams)
 	n.throttle = rate.NewLimiter(placement.CopyRate, segmentChunk)
 	if cfg.Leaders == nil {
 		n.cfg.Leaders = new(Leaders)
@@ -155,7 +160,7 @@ func newNode(cfg Config) (*Manager, error) {
 	if n.peerCache, err = openPeerCache(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
-	if n.settings, err = openSettings(&cfg, len(n.peerCache.list()) > 0); err != nil {
+	if n.settings, err = openSettings(&cfg, len(slices.DeleteFunc(n.peerCache.list(), peer.isStandby)) > 0); err != nil {
 		return nil, err
 	}
 	if err := n.rollback.load(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
@@ -227,6 +232,9 @@ func (mgr *Manager) expel(r *Refusal) {
 	message := "this node is no longer a member of the cluster"
 	if r.Code == transport.CodeVersion {
 		message = "this program does not support the cluster version; the node stops"
+	}
+	if r.Code == transport.CodeReplaced {
+		message = "this cluster was replaced; the node stops"
 	}
 	mgr.log.Error().Str("reason", r.Reason).Msg(message)
 	if mgr.cfg.OnRefused != nil {

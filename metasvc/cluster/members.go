@@ -111,7 +111,7 @@ func (mgr *Manager) heartbeatLoop() {
 	var rounds sync.Map // Raft ID to *atomic.Int32: exchanges requested and not finished
 	for begun := time.Now(); ; {
 		mgr.compareClocks()
-		for _, p := range mgr.others() {
+		for _, p := range mgr.everyone() {
 			entry, _ := rounds.LoadOrStore(p.Raft, new(atomic.Int32))
 			if due := entry.(*atomic.Int32); due.Add(1) == 1 {
 				work.Go(func() { // a request during an exchange causes one more, with a newer status
@@ -156,6 +156,11 @@ func (mgr *Manager) heartbeat(p peer) {
 	if refused && r.From != "" && expelled(r) {
 		mgr.expel(r)
 	}
+	if Replaced(err) {
+		if fence := mgr.confirmFence(p); fence != nil {
+			mgr.expel(fence)
+		}
+	}
 
 	if mgr.ctx.Err() == nil {
 		// A timeout may only mean a busy machine (statusTTL covers it), and a starting
@@ -193,13 +198,16 @@ func (mgr *Manager) mayLog(raftID string) bool {
 	return true
 }
 
-// others returns the other members from the catalog, or from the peer cache while the
+// others is like everyone, but omits the standby.
+func (mgr *Manager) others() []peer { return slices.DeleteFunc(mgr.everyone(), peer.isStandby) }
+
+// everyone returns the other members from the catalog, or from the peer cache while the
 // catalog lists none.
-func (mgr *Manager) others() []peer {
+func (mgr *Manager) everyone() []peer {
 	var out []peer
 	self := mgr.Self()
 	if r := mgr.replicas.Load(); r != nil {
-		r.Catalog.State().Nodes(func(m *catalog.Node) {
+		r.Catalog.State().AllNodes(func(m *catalog.Node) {
 			if m.Raft != self.Raft {
 				out = append(out, peer{Node: m.ID, Raft: m.Raft, Incarnation: m.Incarnation, Address: m.Address})
 			}

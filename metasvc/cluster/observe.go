@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -52,11 +53,13 @@ func (mgr *Manager) observe() {
 			mgr.keys.warn(time.Now())
 		}
 
-		peers, lone := mgr.others(), mgr.lone(r, self)
+		peers, lone := mgr.everyone(), mgr.lone(r, self)
 		if lone {
 			peers = nil // the cached peers have been removed
 		}
-		mgr.idle.keep(peers)
+		if !mgr.isStandby() { // a standby neither detects a crash nor is examined for one
+			mgr.idle.keep(slices.DeleteFunc(slices.Clone(peers), peer.isStandby))
+		}
 		if lone || len(peers) > 0 {
 			if err := mgr.peerCache.set(self.Cluster, peers); err != nil {
 				mgr.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
@@ -77,12 +80,12 @@ func (mgr *Manager) observe() {
 // too, because a stale catalog may list only this node.
 func (mgr *Manager) lone(r *Replicas, self Identity) bool {
 	known, others := false, false
-	r.Catalog.State().Nodes(func(m *catalog.Node) {
+	r.Catalog.State().AllNodes(func(m *catalog.Node) {
 		known = known || m.Raft == self.Raft
 		others = others || m.Raft != self.Raft
 	})
 	for i := range r.Groups {
-		if s := r.Groups[i].Raft.Servers(); len(s) != 1 || s[0].ID != self.Raft {
+		if !r.Groups[i].Raft.OnlyCopy() {
 			return false
 		}
 	}

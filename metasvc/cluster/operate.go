@@ -167,7 +167,7 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 		return nil, errLeaderChanged
 	}
 	// Operations change the cluster, so only this node and the members in the catalog may ask for them.
-	if from != mgr.Self().Raft && mgr.view().node(from) == nil {
+	if from != mgr.Self().Raft && mgr.view().node(from) == nil && !mgr.standbyMayRun(from, op) {
 		return nil, kernel.NewError(kernel.CodeAccessRefused, "%v", errNotMember(Identity{Node: from}))
 	}
 
@@ -200,6 +200,8 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 		out.Index, err = mgr.configure(ctx, op.Settings)
 	case clusterpb.Operation_FINALIZE:
 		out.Index, err = mgr.finalize(ctx)
+	case clusterpb.Operation_SWITCH:
+		out.SwitchNumber, err = mgr.commitSwitch(ctx, op)
 	case clusterpb.Operation_RECOVER:
 		return mgr.recoverGroup(ctx, op)
 	case clusterpb.Operation_RELEASE:

@@ -69,7 +69,7 @@ func (mgr *Manager) findsClosed(ctx context.Context, witness, raftID string) boo
 // relayedGroups returns the replicas of a member that sends no heartbeats but can be reached through a relay, or nil.
 // Without this list, this node would not learn which groups that member leads.
 func (mgr *Manager) relayedGroups(raftID string) []*GroupInfo {
-	if len(mgr.relaysTo(raftID)) == 0 {
+	if mgr.isStandby() || len(mgr.relaysTo(raftID)) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(mgr.ctx, heartbeatTimeout)

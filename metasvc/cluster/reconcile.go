@@ -203,6 +203,9 @@ func (mgr *Manager) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup,
 
 	c := mgr.wanted(v, r.ID, d, l).next(r.Raft.Servers())
 	if c.act == nothing {
+		c = mgr.standbyChange(v, r)
+	}
+	if c.act == nothing {
 		return mgr.transferStep(v, r, l)
 	}
 
@@ -282,7 +285,7 @@ func (mgr *Manager) recordsStep(v *view) step {
 	}
 
 	if len(ops) == 0 {
-		return nil
+		return mgr.standbyRecordStep(v)
 	}
 	return func(ctx context.Context) error {
 		_, err := mgr.replicas.Load().Catalog.Do(ctx, ops...)

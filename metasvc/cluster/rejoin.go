@@ -12,7 +12,7 @@ import (
 )
 
 // Former is the previous identity of a node that rejoins with a fresh data directory
-// because its old data was corrupt.
+// because its old data was corrupt, or of one that has replaced its cluster.
 type Former struct {
 	Raft        string `json:"raft"`
 	Incarnation string `json:"incarnation"`
@@ -80,14 +80,14 @@ func (mgr *Manager) final(err error) bool {
 }
 
 // Addresses returns the last known peer addresses from the data directory of a stopped
-// node.
+// node, without that of a standby.
 func Addresses(fsys vfs.FS, dir, cluster string) (list []string) {
 	file, err := readPeerCache(fsys, dir)
 	if err != nil || file.Cluster != cluster {
 		return nil
 	}
 	for _, p := range file.Peers {
-		if p.Address != "" {
+		if p.Address != "" && !p.isStandby() {
 			list = append(list, p.Address)
 		}
 	}

@@ -117,7 +117,7 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 // replicaStep returns the step that opens, recovers or deletes this node's replica of a group, or nil.
 func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 	r := mgr.replicas.Load().group(d.ID)
-	switch assigned := slices.Contains(d.Replicas, v.self); {
+	switch assigned := slices.Contains(d.Replicas, v.self) || (mgr.isStandby() && d.Ready); {
 	case assigned && r == nil && mgr.startsEmpty(v, d):
 		return mgr.emptyStartStep(d)
 	case assigned && r == nil && mgr.awaitsSplit(d):
@@ -133,6 +133,8 @@ func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 		return mgr.staleStep(v, d, r)
 	case assigned || r == nil:
 		return nil
+	case mgr.isStandby() && !d.Deleted():
+		return nil // its catalog is still replaying the creation of the group
 	case d.Deleted():
 		return func(context.Context) error {
 			r.Close()

@@ -124,13 +124,20 @@ func (d *rollbackDetector) check(info *Info) *Refusal {
 			return &Refusal{
 				Code: transport.CodeRolledBack,
 				Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
-					"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. "+
-					"Remove the node and let it join with an empty directory",
-					info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, w.term, want),
+					"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. %s",
+					info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, w.term, want, d.advice()),
 			}
 		}
 	}
 	return nil
+}
+
+// advice says what to do about a peer that was rolled back.
+func (d *rollbackDetector) advice() string {
+	if d.node.isStandby() && len(d.node.others()) == 1 {
+		return "Its standby has newer data, so run `trivium promote --accept-loss` there"
+	}
+	return "Remove the node and let it join with an empty directory"
 }
 
 // maxLag is how many entries a member may lack and still count as caught up. It allows for
@@ -262,7 +269,7 @@ func (s *watermarkStore) write(now bool) {
 
 	s.at = time.Now()
 	members := map[string]bool{}
-	for _, p := range n.others() {
+	for _, p := range n.everyone() {
 		members[p.Raft] = true
 	}
 

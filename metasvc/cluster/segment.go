@@ -40,14 +40,10 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	list := mgr.holders(group)
 	turn, without := mgr.turns.next(group, id), 0
 	errs := []error{ErrNoSegment}
+	request := &clusterpb.SegmentRequest{Group: group, Epoch: mgr.rollback.epoch(group), Id: id, From: from}
 	for i := range list {
 		p := list[(turn+i)%len(list)]
-		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{
-			Group: group,
-			Epoch: mgr.rollback.epoch(group),
-			Id:    id,
-			From:  from,
-		})
+		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, request)
 		if err == nil {
 			return r, nil
 		}
@@ -56,7 +52,22 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 		}
 		errs = append(errs, fmt.Errorf("node %s: %w", p.Node, err))
 	}
-	if without == len(list) && without > 0 {
+
+	// A standby is asked last, and its silence counts as "no copy", so that nothing waits for it.
+	var standbys []raftgroup.Server
+	if own := mgr.replicas.Load().group(group); own != nil && !mgr.isStandby() {
+		standbys = own.Raft.Standbys()
+	}
+	for _, s := range standbys {
+		if mgr.fresh(s.ID) == nil {
+			continue
+		}
+		if r, err := openStream(ctx, mgr, s.ID, clusterpb.NodeClient.Segment, request); err == nil {
+			return r, nil
+		}
+	}
+
+	if without == len(list) && without+len(standbys) > 0 {
 		errs = append(errs, fs.ErrNotExist)
 	}
 
@@ -205,9 +216,13 @@ func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) erro
 		return fmt.Errorf("cluster: segment %d of data group %d is not available on this node", req.Id, req.Group)
 	}
 
+	slots := s.sending
+	if raftgroup.IsStandby(from.Raft) {
+		slots = s.toStandby
+	}
 	select {
-	case s.sending <- struct{}{}:
-		defer func() { <-s.sending }()
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
 	case <-stream.Context().Done():
 		return stream.Context().Err()
 	}

@@ -56,6 +56,7 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 		out.Nodes = append(out.Nodes, one)
 	}
 
+	out.Standby = mgr.describeStandby(v.state)
 	out.Rebalancing = v.rebalancing()
 	mgr.describeLoads(v, &out)
 	return out

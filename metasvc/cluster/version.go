@@ -74,11 +74,17 @@ func (mgr *Manager) Finalize(ctx context.Context) error {
 // finalize runs on the catalog leader and returns the catalog's revision. It polls the members,
 // because the record of one that has just restarted still describes its previous program.
 func (mgr *Manager) finalize(ctx context.Context) (uint64, error) {
-	mgr.askAll(ctx, mgr.others(), heartbeatTimeout)
+	mgr.askAll(ctx, mgr.everyone(), heartbeatTimeout)
 	v := mgr.view()
 	var current []catalog.Node
 	for _, c := range v.nodes {
 		if info := v.infos[c.Raft]; info != nil {
+			current = append(current, recordOf(info))
+		}
+	}
+
+	if standby := v.state.Standby(); standby != nil {
+		if info := mgr.fresh(standby.Raft); info != nil {
 			current = append(current, recordOf(info))
 		}
 	}

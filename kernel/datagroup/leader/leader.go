@@ -71,7 +71,7 @@ func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64
 // run serves until the term ends. The steps before it serves take the same time for any number of topics, which keeps a
 // failover short.
 func (l *Leader) run() {
-	if l.store.WaitReady(l.ctx) != nil || !l.finishSplit() {
+	if l.store.WaitReady(l.ctx) != nil || !l.awaitUnsealed() || !l.finishSplit() {
 		return
 	}
 
@@ -117,6 +117,20 @@ func (l *Leader) run() {
 	for _, g := range l.groups {
 		g.stopTimer()
 	}
+}
+
+// sealPoll is how often a new leader checks whether its group is still sealed.
+const sealPoll = 50 * time.Millisecond
+
+// awaitUnsealed waits while the group accepts no writes, so that its clients wait as they do for an election. It returns
+// false if the term ends first.
+func (l *Leader) awaitUnsealed() bool {
+	for raft := l.store.Raft(); raft != nil && raft.Sealed(); {
+		if !kernel.Sleep(l.ctx, sealPoll) {
+			return false
+		}
+	}
+	return true
 }
 
 // leads reports whether this node leads a group. After a leadership transfer it returns false

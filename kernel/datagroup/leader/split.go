@@ -209,6 +209,7 @@ func (l *Leader) describeSplit(request *catalog.Split, s *store.Split) {
 	for _, m := range s.Members {
 		change.Replicas = append(change.Replicas, m.ID)
 	}
+	s.Members = append(s.Members, l.store.Raft().Standbys()...)
 
 	s.Topics = nil
 	for _, t := range request.Topics {

@@ -94,6 +94,10 @@ type Raft struct {
 	Timing    raftgroup.Timing
 	KeepBytes int64 // log kept before a checkpoint while there are no peers; 0 = 64 MiB
 	KeepPeers int64 // the same with peers; 0 = 64 MiB
+
+	// See raftgroup.Config. Both may be nil.
+	SealHolds   func(token string) bool
+	ApplyLimits *raftgroup.ApplyLimits
 }
 
 // Limits bounds a replica's resources. Zero fields take their defaults.

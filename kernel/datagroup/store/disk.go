@@ -138,6 +138,9 @@ func (d *disk) refuses() bool {
 // hasReserve reports whether there is space for the appends with kernel.IdempotencyKey.UsesReserve.
 func (d *disk) hasReserve() bool { return d.freeBytes.Load() >= d.floor/2 }
 
+// nearlyLow reports whether the disk is low, or has less than twice the alarm's threshold free.
+func (d *disk) nearlyLow() bool { return d.low.Load() || d.freeBytes.Load()/2 < d.floor }
+
 // Disk returns the free bytes at the last check and the alarm threshold, or zeros if
 // unknown.
 func (rep *Replica) Disk() (free, floor int64) { return rep.disk.freeBytes.Load(), rep.disk.floor }

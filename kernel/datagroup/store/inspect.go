@@ -84,6 +84,28 @@ func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, erro
 	return in, in.verifySegments(fsys, group, segments, sv)
 }
 
+// EvictedSegments returns the segments of a stopped data group's newest checkpoint that have no file under dir. It reads
+// no segment.
+func EvictedSegments(fsys vfs.FS, dir string) ([]log.SegmentMeta, error) {
+	store, err := checkpoint.Open(fsys, path.Join(dir, snapshot.CheckpointDir))
+	if err != nil || len(store.List()) == 0 {
+		return nil, err
+	}
+	meta, r, err := store.Latest()
+	if err != nil {
+		return nil, err
+	}
+
+	state, _, err := snapshot.Read(r, meta.Size)
+	if err = errors.Join(err, r.Close()); err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(state.Manifest.Segments, func(s log.SegmentMeta) bool {
+		_, err := fsys.Size(path.Join(dir, snapshot.SegmentDir, log.SegmentName(s.ID)))
+		return err == nil
+	}), nil
+}
+
 // readKeys verifies the KV files that a checkpoint names, by reading them from dir. If rest has more data, the files
 // are inline, as in a checkpoint from a peer. The checkpoint's checksum then covers them, and readKeys returns nil.
 func readKeys(fsys vfs.FS, dir string, sv *snapshot.State, rest *bufio.Reader) error {

@@ -40,7 +40,7 @@ func (rep *Replica) onLeadership(l raftgroup.Leadership) {
 	rep.leadership.mu.Lock()
 	defer rep.leadership.mu.Unlock()
 	rep.leadership.present = l
-	if l.Leader && !rep.FullyReplicated() && !rep.alone() {
+	if l.Leader && !rep.FullyReplicated() && !rep.onlyLeader() {
 		rep.drivers.spawn(func() {
 			if !rep.transferToComplete() {
 				rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).
@@ -149,13 +149,23 @@ func (rep *Replica) transferCandidates(ctx context.Context) []string {
 // alone reports whether this is the only replica.
 func (rep *Replica) alone() bool {
 	if rg := rep.raft.Load(); rg != nil {
-		return rg.Alone()
+		return rg.OnlyCopy()
 	}
 	return rep.sole || rep.volatile
 }
 
+// onlyLeader reports whether no other replica can lead. Unlike alone, it disregards a standby.
+func (rep *Replica) onlyLeader() bool {
+	rg := rep.raft.Load()
+	return rep.alone() || (rg != nil && rg.Alone())
+}
+
 // isLearner reports whether this replica is a member without a vote.
 func (rep *Replica) isLearner() bool {
+	if raftgroup.IsStandby(rep.cfg.Raft.NodeID) {
+		return true
+	}
+
 	rg := rep.raft.Load()
 	return rg != nil && slices.ContainsFunc(rg.Servers(), func(s raftgroup.Server) bool {
 		return s.Learner && s.ID == rep.cfg.Raft.NodeID
@@ -164,7 +174,7 @@ func (rep *Replica) isLearner() bool {
 
 // checkMembership runs every second, because replicas are added and removed.
 func (rep *Replica) checkMembership() {
-	alone, lacking := rep.alone(), rep.fetcher.Lacking()
+	alone, lacking := rep.onlyLeader(), rep.fetcher.Lacking()
 	if !rep.FullyReplicated() {
 		rep.fetcher.Notify()
 	}
@@ -175,6 +185,7 @@ func (rep *Replica) checkMembership() {
 	if !alone {
 		rep.transferIfStuck(lacking)
 	}
+	rep.sent.SetLowDisk(rep.disk.nearlyLow())
 	rep.sent.Update(rep.clock.mono(), rep.peerProgress)
 }
 

@@ -43,6 +43,8 @@ func Open(cfg Config) (*Replica, error) {
 		KeepPeers:   cfg.Raft.KeepPeers,
 		Logger:      cfg.Logger,
 		Recovered:   cfg.Raft.Recovered,
+		SealHolds:   cfg.Raft.SealHolds,
+		ApplyLimits: cfg.Raft.ApplyLimits,
 		OnLease:     g.onLease,
 		OnSend:      g.beginSending,
 		Mono:        g.clock.mono,

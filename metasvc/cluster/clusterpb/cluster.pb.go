@@ -41,6 +41,7 @@ const (
 	Operation_PAUSE       Operation_Kind = 30 // stop balancing
 	Operation_ISOLATE     Operation_Kind = 31 // request the split that gives topic a data group of its own
 	Operation_WITHDRAW    Operation_Kind = 32 // request the withdrawal of the pending splits
+	Operation_SWITCH      Operation_Kind = 60 // bring a planned switch to switch_phase
 )
 
 // Enum value maps for Operation_Kind.
@@ -60,6 +61,7 @@ var (
 		30: "PAUSE",
 		31: "ISOLATE",
 		32: "WITHDRAW",
+		60: "SWITCH",
 	}
 	Operation_Kind_value = map[string]int32{
 		"UNSPECIFIED": 0,
@@ -76,6 +78,7 @@ var (
 		"PAUSE":       30,
 		"ISOLATE":     31,
 		"WITHDRAW":    32,
+		"SWITCH":      60,
 	}
 )
 
@@ -104,6 +107,55 @@ func (x Operation_Kind) Number() protoreflect.EnumNumber {
 // Deprecated: Use Operation_Kind.Descriptor instead.
 func (Operation_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{16, 0}
+}
+
+type HoldRequest_Step int32
+
+const (
+	HoldRequest_CHECK   HoldRequest_Step = 0 // fail unless the node leads the groups
+	HoldRequest_HOLD    HoldRequest_Step = 1 // hold their commits
+	HoldRequest_RELEASE HoldRequest_Step = 2 // end the holds, and return their positions
+)
+
+// Enum value maps for HoldRequest_Step.
+var (
+	HoldRequest_Step_name = map[int32]string{
+		0: "CHECK",
+		1: "HOLD",
+		2: "RELEASE",
+	}
+	HoldRequest_Step_value = map[string]int32{
+		"CHECK":   0,
+		"HOLD":    1,
+		"RELEASE": 2,
+	}
+)
+
+func (x HoldRequest_Step) Enum() *HoldRequest_Step {
+	p := new(HoldRequest_Step)
+	*p = x
+	return p
+}
+
+func (x HoldRequest_Step) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HoldRequest_Step) Descriptor() protoreflect.EnumDescriptor {
+	return file_metasvc_cluster_clusterpb_cluster_proto_enumTypes[1].Descriptor()
+}
+
+func (HoldRequest_Step) Type() protoreflect.EnumType {
+	return &file_metasvc_cluster_clusterpb_cluster_proto_enumTypes[1]
+}
+
+func (x HoldRequest_Step) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HoldRequest_Step.Descriptor instead.
+func (HoldRequest_Step) EnumDescriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{22, 0}
 }
 
 type UnitsRequest struct {
@@ -402,6 +454,7 @@ type Info struct {
 	DiskSize          int64                  `protobuf:"varint,51,opt,name=disk_size,json=diskSize,proto3" json:"disk_size,omitempty"`                                                              // of the data directory's volume in bytes; 0 if unknown
 	DiskFree          int64                  `protobuf:"varint,52,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
 	DiskFloor         int64                  `protobuf:"varint,53,opt,name=disk_floor,json=diskFloor,proto3" json:"disk_floor,omitempty"` // the disk alarm is raised below this much free space
+	Standby           *StandbyStatus         `protobuf:"bytes,60,opt,name=standby,proto3" json:"standby,omitempty"`                       // set by a standby
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -658,6 +711,13 @@ func (x *Info) GetDiskFloor() int64 {
 		return x.DiskFloor
 	}
 	return 0
+}
+
+func (x *Info) GetStandby() *StandbyStatus {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
 }
 
 // Rebalancing is a kernel.Rebalancing.
@@ -920,6 +980,7 @@ type GroupInfo struct {
 	LastTerm        uint64                 `protobuf:"varint,21,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`    // term of the last log entry
 	Load            *LoadReport            `protobuf:"bytes,50,opt,name=load,proto3" json:"load,omitempty"`                             // set by the leader of a data group, once it has measured it
 	DiskBytes       int64                  `protobuf:"varint,51,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // that the replica takes on its node
+	Standbys        []string               `protobuf:"bytes,60,rep,name=standbys,proto3" json:"standbys,omitempty"`                     // Raft IDs in the newest configuration
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1078,6 +1139,13 @@ func (x *GroupInfo) GetDiskBytes() int64 {
 		return x.DiskBytes
 	}
 	return 0
+}
+
+func (x *GroupInfo) GetStandbys() []string {
+	if x != nil {
+		return x.Standbys
+	}
+	return nil
 }
 
 // Placed says that the data groups at a catalog revision take some nodes into account.
@@ -1240,13 +1308,15 @@ func (x *HeartbeatReply) GetRefused() *Refusal {
 }
 
 type JoinRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Listeners     map[string]string      `protobuf:"bytes,1,rep,name=listeners,proto3" json:"listeners,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
-	Former        *Former                `protobuf:"bytes,3,opt,name=former,proto3" json:"former,omitempty"` // set by a node that rejoins after data corruption
-	Zone          string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Listeners      map[string]string      `protobuf:"bytes,1,rep,name=listeners,proto3" json:"listeners,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Version        string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	Former         *Former                `protobuf:"bytes,3,opt,name=former,proto3" json:"former,omitempty"` // set by a node that rejoins after data corruption
+	Zone           string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
+	ObjectLocation string                 `protobuf:"bytes,60,opt,name=object_location,json=objectLocation,proto3" json:"object_location,omitempty"`    // of the caller's object store, or empty
+	FoundByStandby bool                   `protobuf:"varint,61,opt,name=found_by_standby,json=foundByStandby,proto3" json:"found_by_standby,omitempty"` // the caller has no seeds, and knows the cluster only because its standby has dialed it
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JoinRequest) Reset() {
@@ -1305,6 +1375,20 @@ func (x *JoinRequest) GetZone() string {
 		return x.Zone
 	}
 	return ""
+}
+
+func (x *JoinRequest) GetObjectLocation() string {
+	if x != nil {
+		return x.ObjectLocation
+	}
+	return ""
+}
+
+func (x *JoinRequest) GetFoundByStandby() bool {
+	if x != nil {
+		return x.FoundByStandby
+	}
+	return false
 }
 
 // Former is the previous identity of a node.
@@ -1475,6 +1559,8 @@ type Operation struct {
 	Epoch         uint32                 `protobuf:"varint,21,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                                                // RECOVER: the new epoch
 	AcceptLoss    bool                   `protobuf:"varint,22,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`                                                    // RECOVER
 	Topic         []byte                 `protobuf:"bytes,30,opt,name=topic,proto3" json:"topic,omitempty"`                                                                                 // ISOLATE
+	SwitchPhase   string                 `protobuf:"bytes,60,opt,name=switch_phase,json=switchPhase,proto3" json:"switch_phase,omitempty"`                                                  // SWITCH: a catalog.SwitchPhase
+	SwitchNumber  uint64                 `protobuf:"varint,61,opt,name=switch_number,json=switchNumber,proto3" json:"switch_number,omitempty"`                                              // SWITCH: 0 means the active switch, or a new one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1586,14 +1672,29 @@ func (x *Operation) GetTopic() []byte {
 	return nil
 }
 
+func (x *Operation) GetSwitchPhase() string {
+	if x != nil {
+		return x.SwitchPhase
+	}
+	return ""
+}
+
+func (x *Operation) GetSwitchNumber() uint64 {
+	if x != nil {
+		return x.SwitchNumber
+	}
+	return 0
+}
+
 type Outcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         *kernelpb.Error        `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`  // a log index; for a change of the catalog, a revision that includes it
-	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`    // RELEASE
-	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`     // REMOVE: Raft ID of the node
-	Epoch         uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"` // RELEASE
-	Node          []byte                 `protobuf:"bytes,21,opt,name=node,proto3" json:"node,omitempty"`    // RECOVER: the ID of the survivor, whose log ends at index
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`                                    // a log index; for a change of the catalog, a revision that includes it
+	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`                                      // RELEASE
+	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`                                       // REMOVE: Raft ID of the node
+	Epoch         uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // RELEASE
+	Node          []byte                 `protobuf:"bytes,21,opt,name=node,proto3" json:"node,omitempty"`                                      // RECOVER: the ID of the survivor, whose log ends at index
+	SwitchNumber  uint64                 `protobuf:"varint,60,opt,name=switch_number,json=switchNumber,proto3" json:"switch_number,omitempty"` // SWITCH
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1668,6 +1769,13 @@ func (x *Outcome) GetNode() []byte {
 		return x.Node
 	}
 	return nil
+}
+
+func (x *Outcome) GetSwitchNumber() uint64 {
+	if x != nil {
+		return x.SwitchNumber
+	}
+	return 0
 }
 
 type SegmentRequest struct {
@@ -1827,6 +1935,289 @@ func (x *Chunk) GetData() []byte {
 	return nil
 }
 
+// StandbyStatus is what a standby reports about its copy; see kernel.StandbyStatus.
+type StandbyStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Following     bool                   `protobuf:"varint,1,opt,name=following,proto3" json:"following,omitempty"`
+	Reached       int64                  `protobuf:"varint,2,opt,name=reached,proto3" json:"reached,omitempty"` // Unix milliseconds, or 0
+	Waiting       string                 `protobuf:"bytes,3,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Warnings      []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyStatus) Reset() {
+	*x = StandbyStatus{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyStatus) ProtoMessage() {}
+
+func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
+func (*StandbyStatus) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *StandbyStatus) GetFollowing() bool {
+	if x != nil {
+		return x.Following
+	}
+	return false
+}
+
+func (x *StandbyStatus) GetReached() int64 {
+	if x != nil {
+		return x.Reached
+	}
+	return 0
+}
+
+func (x *StandbyStatus) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
+func (x *StandbyStatus) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type HoldRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          HoldRequest_Step       `protobuf:"varint,1,opt,name=step,proto3,enum=trivium.cluster.HoldRequest_Step" json:"step,omitempty"`
+	Round         uint64                 `protobuf:"varint,2,opt,name=round,proto3" json:"round,omitempty"` // random; the same in all steps of a cut
+	Groups        []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`
+	Reached       int64                  `protobuf:"varint,4,opt,name=reached,proto3" json:"reached,omitempty"` // StandbyStatus.reached, which this passes on sooner than heartbeats do
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldRequest) Reset() {
+	*x = HoldRequest{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldRequest) ProtoMessage() {}
+
+func (x *HoldRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
+func (*HoldRequest) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *HoldRequest) GetStep() HoldRequest_Step {
+	if x != nil {
+		return x.Step
+	}
+	return HoldRequest_CHECK
+}
+
+func (x *HoldRequest) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
+func (x *HoldRequest) GetGroups() []uint32 {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *HoldRequest) GetReached() int64 {
+	if x != nil {
+		return x.Reached
+	}
+	return 0
+}
+
+// Cut is a cluster.Cut, or one node's part of it.
+type Cut struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Failure       string                 `protobuf:"bytes,1,opt,name=failure,proto3" json:"failure,omitempty"` // if it is set, no other field is
+	Positions     []*Position            `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty"`
+	Time          int64                  `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"` // Unix milliseconds
+	Sealed        uint64                 `protobuf:"varint,4,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cut) Reset() {
+	*x = Cut{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cut) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cut) ProtoMessage() {}
+
+func (x *Cut) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cut.ProtoReflect.Descriptor instead.
+func (*Cut) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Cut) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *Cut) GetPositions() []*Position {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+func (x *Cut) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Cut) GetSealed() uint64 {
+	if x != nil {
+		return x.Sealed
+	}
+	return 0
+}
+
+// Position is a raftgroup.Position.
+type Position struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
+	Seal          string                 `protobuf:"bytes,5,opt,name=seal,proto3" json:"seal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Position) Reset() {
+	*x = Position{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Position) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Position) ProtoMessage() {}
+
+func (x *Position) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Position.ProtoReflect.Descriptor instead.
+func (*Position) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Position) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Position) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Position) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *Position) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Position) GetSeal() string {
+	if x != nil {
+		return x.Seal
+	}
+	return ""
+}
+
 var File_metasvc_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
@@ -1847,8 +2238,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04raft\x18\x01 \x01(\tR\x04raft\"$\n" +
 	"\n" +
 	"ProbeReply\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xf3\n" +
-	"\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xad\v\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1885,7 +2275,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\tdisk_size\x183 \x01(\x03R\bdiskSize\x12\x1b\n" +
 	"\tdisk_free\x184 \x01(\x03R\bdiskFree\x12\x1d\n" +
 	"\n" +
-	"disk_floor\x185 \x01(\x03R\tdiskFloor\x1a<\n" +
+	"disk_floor\x185 \x01(\x03R\tdiskFloor\x128\n" +
+	"\astandby\x18< \x01(\v2\x1e.trivium.cluster.StandbyStatusR\astandby\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -1917,7 +2308,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"LoadReport\x12\x16\n" +
 	"\x06values\x18\x01 \x03(\x01R\x06values\x12#\n" +
 	"\rgroup_records\x18\x02 \x01(\rR\fgroupRecords\x12\x16\n" +
-	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\x89\x04\n" +
+	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\xa5\x04\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x12\n" +
@@ -1938,7 +2329,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\tlast_term\x18\x15 \x01(\x04R\blastTerm\x12/\n" +
 	"\x04load\x182 \x01(\v2\x1b.trivium.cluster.LoadReportR\x04load\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x183 \x01(\x03R\tdiskBytes\":\n" +
+	"disk_bytes\x183 \x01(\x03R\tdiskBytes\x12\x1a\n" +
+	"\bstandbys\x18< \x03(\tR\bstandbys\":\n" +
 	"\x06Placed\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"5\n" +
@@ -1947,12 +2339,14 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\"o\n" +
 	"\x0eHeartbeatReply\x12)\n" +
 	"\x04info\x18\x01 \x01(\v2\x15.trivium.cluster.InfoR\x04info\x122\n" +
-	"\arefused\x18\x02 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xf5\x01\n" +
+	"\arefused\x18\x02 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xc8\x02\n" +
 	"\vJoinRequest\x12I\n" +
 	"\tlisteners\x18\x01 \x03(\v2+.trivium.cluster.JoinRequest.ListenersEntryR\tlisteners\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12/\n" +
 	"\x06former\x18\x03 \x01(\v2\x17.trivium.cluster.FormerR\x06former\x12\x12\n" +
-	"\x04zone\x18\x04 \x01(\tR\x04zone\x1a<\n" +
+	"\x04zone\x18\x04 \x01(\tR\x04zone\x12'\n" +
+	"\x0fobject_location\x18< \x01(\tR\x0eobjectLocation\x12(\n" +
+	"\x10found_by_standby\x18= \x01(\bR\x0efoundByStandby\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"X\n" +
@@ -1968,7 +2362,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
 	"met_member\x18\x05 \x01(\bR\tmetMember\x12\x1c\n" +
 	"\theartbeat\x18\x06 \x01(\x03R\theartbeat\x12'\n" +
-	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\xcb\x04\n" +
+	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\x9f\x05\n" +
 	"\tOperation\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.trivium.cluster.Operation.KindR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x12\n" +
@@ -1981,10 +2375,12 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05epoch\x18\x15 \x01(\rR\x05epoch\x12\x1f\n" +
 	"\vaccept_loss\x18\x16 \x01(\bR\n" +
 	"acceptLoss\x12\x14\n" +
-	"\x05topic\x18\x1e \x01(\fR\x05topic\x1a;\n" +
+	"\x05topic\x18\x1e \x01(\fR\x05topic\x12!\n" +
+	"\fswitch_phase\x18< \x01(\tR\vswitchPhase\x12#\n" +
+	"\rswitch_number\x18= \x01(\x04R\fswitchNumber\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc2\x01\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -2000,14 +2396,17 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\aRECOVER\x10\x15\x12\t\n" +
 	"\x05PAUSE\x10\x1e\x12\v\n" +
 	"\aISOLATE\x10\x1f\x12\f\n" +
-	"\bWITHDRAW\x10 \"\x9e\x01\n" +
+	"\bWITHDRAW\x10 \x12\n" +
+	"\n" +
+	"\x06SWITCH\x10<\"\xc3\x01\n" +
 	"\aOutcome\x12+\n" +
 	"\x05error\x18\x01 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x12\n" +
 	"\x04raft\x18\x04 \x01(\tR\x04raft\x12\x14\n" +
 	"\x05epoch\x18\x14 \x01(\rR\x05epoch\x12\x12\n" +
-	"\x04node\x18\x15 \x01(\fR\x04node\"`\n" +
+	"\x04node\x18\x15 \x01(\fR\x04node\x12#\n" +
+	"\rswitch_number\x18< \x01(\x04R\fswitchNumber\"`\n" +
 	"\x0eSegmentRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -2016,13 +2415,40 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\rBackupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\"\x1b\n" +
 	"\x05Chunk\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data2\xd8\x02\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"}\n" +
+	"\rStandbyStatus\x12\x1c\n" +
+	"\tfollowing\x18\x01 \x01(\bR\tfollowing\x12\x18\n" +
+	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
+	"\awaiting\x18\x03 \x01(\tR\awaiting\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"\xb6\x01\n" +
+	"\vHoldRequest\x125\n" +
+	"\x04step\x18\x01 \x01(\x0e2!.trivium.cluster.HoldRequest.StepR\x04step\x12\x14\n" +
+	"\x05round\x18\x02 \x01(\x04R\x05round\x12\x16\n" +
+	"\x06groups\x18\x03 \x03(\rR\x06groups\x12\x18\n" +
+	"\areached\x18\x04 \x01(\x03R\areached\"(\n" +
+	"\x04Step\x12\t\n" +
+	"\x05CHECK\x10\x00\x12\b\n" +
+	"\x04HOLD\x10\x01\x12\v\n" +
+	"\aRELEASE\x10\x02\"\x84\x01\n" +
+	"\x03Cut\x12\x18\n" +
+	"\afailure\x18\x01 \x01(\tR\afailure\x127\n" +
+	"\tpositions\x18\x02 \x03(\v2\x19.trivium.cluster.PositionR\tpositions\x12\x12\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x16\n" +
+	"\x06sealed\x18\x04 \x01(\x04R\x06sealed\"t\n" +
+	"\bPosition\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x12\n" +
+	"\x04seal\x18\x05 \x01(\tR\x04seal2\xd5\x03\n" +
 	"\x04Node\x12C\n" +
 	"\tHeartbeat\x12\x15.trivium.cluster.Info\x1a\x1f.trivium.cluster.HeartbeatReply\x12@\n" +
 	"\x04Join\x12\x1c.trivium.cluster.JoinRequest\x1a\x1a.trivium.cluster.JoinReply\x12?\n" +
 	"\aOperate\x12\x1a.trivium.cluster.Operation\x1a\x18.trivium.cluster.Outcome\x12D\n" +
 	"\aSegment\x12\x1f.trivium.cluster.SegmentRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12B\n" +
-	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x012\xc6\x01\n" +
+	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12?\n" +
+	"\aTakeCut\x12\x1e.trivium.cluster.StandbyStatus\x1a\x14.trivium.cluster.Cut\x12:\n" +
+	"\x04Hold\x12\x1c.trivium.cluster.HoldRequest\x1a\x14.trivium.cluster.Cut2\xc6\x01\n" +
 	"\x04Peer\x12C\n" +
 	"\x05Probe\x12\x1d.trivium.cluster.ProbeRequest\x1a\x1b.trivium.cluster.ProbeReply\x126\n" +
 	"\x06Status\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.cluster.Info\x12A\n" +
@@ -2040,81 +2466,93 @@ func file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescData
 }
 
-var file_metasvc_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_metasvc_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_metasvc_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(Operation_Kind)(0),    // 0: trivium.cluster.Operation.Kind
-	(*UnitsRequest)(nil),   // 1: trivium.cluster.UnitsRequest
-	(*UnitList)(nil),       // 2: trivium.cluster.UnitList
-	(*Unit)(nil),           // 3: trivium.cluster.Unit
-	(*ProbeRequest)(nil),   // 4: trivium.cluster.ProbeRequest
-	(*ProbeReply)(nil),     // 5: trivium.cluster.ProbeReply
-	(*Info)(nil),           // 6: trivium.cluster.Info
-	(*Rebalancing)(nil),    // 7: trivium.cluster.Rebalancing
-	(*Step)(nil),           // 8: trivium.cluster.Step
-	(*LoadReport)(nil),     // 9: trivium.cluster.LoadReport
-	(*GroupInfo)(nil),      // 10: trivium.cluster.GroupInfo
-	(*Placed)(nil),         // 11: trivium.cluster.Placed
-	(*Refusal)(nil),        // 12: trivium.cluster.Refusal
-	(*HeartbeatReply)(nil), // 13: trivium.cluster.HeartbeatReply
-	(*JoinRequest)(nil),    // 14: trivium.cluster.JoinRequest
-	(*Former)(nil),         // 15: trivium.cluster.Former
-	(*JoinReply)(nil),      // 16: trivium.cluster.JoinReply
-	(*Operation)(nil),      // 17: trivium.cluster.Operation
-	(*Outcome)(nil),        // 18: trivium.cluster.Outcome
-	(*SegmentRequest)(nil), // 19: trivium.cluster.SegmentRequest
-	(*BackupRequest)(nil),  // 20: trivium.cluster.BackupRequest
-	(*Chunk)(nil),          // 21: trivium.cluster.Chunk
-	nil,                    // 22: trivium.cluster.Info.ListenersEntry
-	nil,                    // 23: trivium.cluster.Info.ConfiguredEntry
-	nil,                    // 24: trivium.cluster.Info.ComparedEntry
-	nil,                    // 25: trivium.cluster.Info.EpochsEntry
-	nil,                    // 26: trivium.cluster.JoinRequest.ListenersEntry
-	nil,                    // 27: trivium.cluster.Operation.SettingsEntry
-	(*kernelpb.Error)(nil), // 28: trivium.kernel.Error
-	(*kernelpb.Empty)(nil), // 29: trivium.kernel.Empty
+	(HoldRequest_Step)(0),  // 1: trivium.cluster.HoldRequest.Step
+	(*UnitsRequest)(nil),   // 2: trivium.cluster.UnitsRequest
+	(*UnitList)(nil),       // 3: trivium.cluster.UnitList
+	(*Unit)(nil),           // 4: trivium.cluster.Unit
+	(*ProbeRequest)(nil),   // 5: trivium.cluster.ProbeRequest
+	(*ProbeReply)(nil),     // 6: trivium.cluster.ProbeReply
+	(*Info)(nil),           // 7: trivium.cluster.Info
+	(*Rebalancing)(nil),    // 8: trivium.cluster.Rebalancing
+	(*Step)(nil),           // 9: trivium.cluster.Step
+	(*LoadReport)(nil),     // 10: trivium.cluster.LoadReport
+	(*GroupInfo)(nil),      // 11: trivium.cluster.GroupInfo
+	(*Placed)(nil),         // 12: trivium.cluster.Placed
+	(*Refusal)(nil),        // 13: trivium.cluster.Refusal
+	(*HeartbeatReply)(nil), // 14: trivium.cluster.HeartbeatReply
+	(*JoinRequest)(nil),    // 15: trivium.cluster.JoinRequest
+	(*Former)(nil),         // 16: trivium.cluster.Former
+	(*JoinReply)(nil),      // 17: trivium.cluster.JoinReply
+	(*Operation)(nil),      // 18: trivium.cluster.Operation
+	(*Outcome)(nil),        // 19: trivium.cluster.Outcome
+	(*SegmentRequest)(nil), // 20: trivium.cluster.SegmentRequest
+	(*BackupRequest)(nil),  // 21: trivium.cluster.BackupRequest
+	(*Chunk)(nil),          // 22: trivium.cluster.Chunk
+	(*StandbyStatus)(nil),  // 23: trivium.cluster.StandbyStatus
+	(*HoldRequest)(nil),    // 24: trivium.cluster.HoldRequest
+	(*Cut)(nil),            // 25: trivium.cluster.Cut
+	(*Position)(nil),       // 26: trivium.cluster.Position
+	nil,                    // 27: trivium.cluster.Info.ListenersEntry
+	nil,                    // 28: trivium.cluster.Info.ConfiguredEntry
+	nil,                    // 29: trivium.cluster.Info.ComparedEntry
+	nil,                    // 30: trivium.cluster.Info.EpochsEntry
+	nil,                    // 31: trivium.cluster.JoinRequest.ListenersEntry
+	nil,                    // 32: trivium.cluster.Operation.SettingsEntry
+	(*kernelpb.Error)(nil), // 33: trivium.kernel.Error
+	(*kernelpb.Empty)(nil), // 34: trivium.kernel.Empty
 }
 var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
-	3,  // 0: trivium.cluster.UnitList.units:type_name -> trivium.cluster.Unit
-	22, // 1: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
-	10, // 2: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
-	10, // 3: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
-	11, // 4: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
-	23, // 5: trivium.cluster.Info.configured:type_name -> trivium.cluster.Info.ConfiguredEntry
-	24, // 6: trivium.cluster.Info.compared:type_name -> trivium.cluster.Info.ComparedEntry
-	25, // 7: trivium.cluster.Info.epochs:type_name -> trivium.cluster.Info.EpochsEntry
-	7,  // 8: trivium.cluster.Info.rebalancing:type_name -> trivium.cluster.Rebalancing
-	8,  // 9: trivium.cluster.Rebalancing.step:type_name -> trivium.cluster.Step
-	9,  // 10: trivium.cluster.GroupInfo.load:type_name -> trivium.cluster.LoadReport
-	6,  // 11: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
-	12, // 12: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
-	26, // 13: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
-	15, // 14: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
-	12, // 15: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
-	0,  // 16: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
-	27, // 17: trivium.cluster.Operation.settings:type_name -> trivium.cluster.Operation.SettingsEntry
-	28, // 18: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
-	6,  // 19: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
-	14, // 20: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
-	17, // 21: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
-	19, // 22: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
-	20, // 23: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
-	4,  // 24: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
-	29, // 25: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
-	1,  // 26: trivium.cluster.Peer.Units:input_type -> trivium.cluster.UnitsRequest
-	13, // 27: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
-	16, // 28: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
-	18, // 29: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
-	21, // 30: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
-	21, // 31: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
-	5,  // 32: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
-	6,  // 33: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
-	2,  // 34: trivium.cluster.Peer.Units:output_type -> trivium.cluster.UnitList
-	27, // [27:35] is the sub-list for method output_type
-	19, // [19:27] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	4,  // 0: trivium.cluster.UnitList.units:type_name -> trivium.cluster.Unit
+	27, // 1: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
+	11, // 2: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
+	11, // 3: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
+	12, // 4: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
+	28, // 5: trivium.cluster.Info.configured:type_name -> trivium.cluster.Info.ConfiguredEntry
+	29, // 6: trivium.cluster.Info.compared:type_name -> trivium.cluster.Info.ComparedEntry
+	30, // 7: trivium.cluster.Info.epochs:type_name -> trivium.cluster.Info.EpochsEntry
+	8,  // 8: trivium.cluster.Info.rebalancing:type_name -> trivium.cluster.Rebalancing
+	23, // 9: trivium.cluster.Info.standby:type_name -> trivium.cluster.StandbyStatus
+	9,  // 10: trivium.cluster.Rebalancing.step:type_name -> trivium.cluster.Step
+	10, // 11: trivium.cluster.GroupInfo.load:type_name -> trivium.cluster.LoadReport
+	7,  // 12: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
+	13, // 13: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
+	31, // 14: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
+	16, // 15: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
+	13, // 16: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
+	0,  // 17: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
+	32, // 18: trivium.cluster.Operation.settings:type_name -> trivium.cluster.Operation.SettingsEntry
+	33, // 19: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
+	1,  // 20: trivium.cluster.HoldRequest.step:type_name -> trivium.cluster.HoldRequest.Step
+	26, // 21: trivium.cluster.Cut.positions:type_name -> trivium.cluster.Position
+	7,  // 22: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
+	15, // 23: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
+	18, // 24: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
+	20, // 25: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
+	21, // 26: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
+	23, // 27: trivium.cluster.Node.TakeCut:input_type -> trivium.cluster.StandbyStatus
+	24, // 28: trivium.cluster.Node.Hold:input_type -> trivium.cluster.HoldRequest
+	5,  // 29: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
+	34, // 30: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
+	2,  // 31: trivium.cluster.Peer.Units:input_type -> trivium.cluster.UnitsRequest
+	14, // 32: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
+	17, // 33: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
+	19, // 34: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
+	22, // 35: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
+	22, // 36: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
+	25, // 37: trivium.cluster.Node.TakeCut:output_type -> trivium.cluster.Cut
+	25, // 38: trivium.cluster.Node.Hold:output_type -> trivium.cluster.Cut
+	6,  // 39: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
+	7,  // 40: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
+	3,  // 41: trivium.cluster.Peer.Units:output_type -> trivium.cluster.UnitList
+	32, // [32:42] is the sub-list for method output_type
+	22, // [22:32] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_cluster_clusterpb_cluster_proto_init() }
@@ -2127,8 +2565,8 @@ func file_metasvc_cluster_clusterpb_cluster_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc), len(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   27,
+			NumEnums:      2,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

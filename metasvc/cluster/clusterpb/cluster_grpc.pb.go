@@ -27,6 +27,8 @@ const (
 	Node_Operate_FullMethodName   = "/trivium.cluster.Node/Operate"
 	Node_Segment_FullMethodName   = "/trivium.cluster.Node/Segment"
 	Node_Backup_FullMethodName    = "/trivium.cluster.Node/Backup"
+	Node_TakeCut_FullMethodName   = "/trivium.cluster.Node/TakeCut"
+	Node_Hold_FullMethodName      = "/trivium.cluster.Node/Hold"
 )
 
 // NodeClient is the client API for Node service.
@@ -45,6 +47,10 @@ type NodeClient interface {
 	Segment(ctx context.Context, in *SegmentRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error)
 	// Backup reads the backup stream of a replica; see backuppb.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error)
+	// TakeCut asks the catalog leader for the positions of all groups at one moment. Only the standby calls it.
+	TakeCut(ctx context.Context, in *StandbyStatus, opts ...grpc.CallOption) (*Cut, error)
+	// Hold runs one step of a cut at a node that leads some groups.
+	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*Cut, error)
 }
 
 type nodeClient struct {
@@ -123,6 +129,26 @@ func (c *nodeClient) Backup(ctx context.Context, in *BackupRequest, opts ...grpc
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_BackupClient = grpc.ServerStreamingClient[Chunk]
 
+func (c *nodeClient) TakeCut(ctx context.Context, in *StandbyStatus, opts ...grpc.CallOption) (*Cut, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Cut)
+	err := c.cc.Invoke(ctx, Node_TakeCut_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*Cut, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Cut)
+	err := c.cc.Invoke(ctx, Node_Hold_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodeServer is the server API for Node service.
 // All implementations should embed UnimplementedNodeServer
 // for forward compatibility.
@@ -139,6 +165,10 @@ type NodeServer interface {
 	Segment(*SegmentRequest, grpc.ServerStreamingServer[Chunk]) error
 	// Backup reads the backup stream of a replica; see backuppb.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[Chunk]) error
+	// TakeCut asks the catalog leader for the positions of all groups at one moment. Only the standby calls it.
+	TakeCut(context.Context, *StandbyStatus) (*Cut, error)
+	// Hold runs one step of a cut at a node that leads some groups.
+	Hold(context.Context, *HoldRequest) (*Cut, error)
 }
 
 // UnimplementedNodeServer should be embedded to have
@@ -162,6 +192,12 @@ func (UnimplementedNodeServer) Segment(*SegmentRequest, grpc.ServerStreamingServ
 }
 func (UnimplementedNodeServer) Backup(*BackupRequest, grpc.ServerStreamingServer[Chunk]) error {
 	return status.Error(codes.Unimplemented, "method Backup not implemented")
+}
+func (UnimplementedNodeServer) TakeCut(context.Context, *StandbyStatus) (*Cut, error) {
+	return nil, status.Error(codes.Unimplemented, "method TakeCut not implemented")
+}
+func (UnimplementedNodeServer) Hold(context.Context, *HoldRequest) (*Cut, error) {
+	return nil, status.Error(codes.Unimplemented, "method Hold not implemented")
 }
 func (UnimplementedNodeServer) testEmbeddedByValue() {}
 
@@ -259,6 +295,42 @@ func _Node_Backup_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_BackupServer = grpc.ServerStreamingServer[Chunk]
 
+func _Node_TakeCut_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StandbyStatus)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).TakeCut(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_TakeCut_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).TakeCut(ctx, req.(*StandbyStatus))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_Hold_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HoldRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).Hold(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_Hold_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).Hold(ctx, req.(*HoldRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Node_ServiceDesc is the grpc.ServiceDesc for Node service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -277,6 +349,14 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Operate",
 			Handler:    _Node_Operate_Handler,
+		},
+		{
+			MethodName: "TakeCut",
+			Handler:    _Node_TakeCut_Handler,
+		},
+		{
+			MethodName: "Hold",
+			Handler:    _Node_Hold_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

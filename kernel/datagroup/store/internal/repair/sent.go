@@ -15,6 +15,9 @@ import (
 // stalled once it has stored nothing new for stallTime. Nothing is kept for a stalled receiver, and further attempts
 // do not change that. Its progress does.
 //
+// A standby must not harm its cluster even while it makes progress, and its first copy may take days. It therefore delays
+// compaction for at most standbyDelay in any standbyPeriod, and its files are kept only while the disk has room.
+//
 // An early release is safe. A receiver that finds a segment gone installs a newer checkpoint; see rebase.go.
 
 const (
@@ -24,6 +27,9 @@ const (
 	reportDelay = 2 * time.Second
 	// forgetTime is how long a stalled receiver is remembered after its last transfer. It may have been removed.
 	forgetTime = 24 * time.Hour
+
+	standbyDelay  = 10 * time.Minute
+	standbyPeriod = time.Hour
 )
 
 // Checkpoint is a checkpoint that is sent to a peer.
@@ -38,10 +44,22 @@ type Checkpoint struct {
 type SentCheckpoints struct {
 	mu        sync.Mutex
 	receivers map[string]*receiver // by Raft ID
+	lowDisk   bool
+
+	updatedAt int64
+	delays    []delay       // that standbys have caused within the last standbyPeriod, oldest first
+	delayed   time.Duration // their sum
+}
+
+// delay is the time between two updates during which compaction has waited for a standby.
+type delay struct {
+	end    int64
+	length time.Duration
 }
 
 // receiver is a peer that was offered a checkpoint and has not been complete since.
 type receiver struct {
+	standby   bool
 	transfers int // in progress, and begun before the receiver stalled
 
 	checkpoint *Checkpoint // the last that has arrived; may be nil
@@ -53,6 +71,20 @@ type receiver struct {
 }
 
 func (r *receiver) stalled(now int64) bool { return now-r.progressAt >= int64(stallTime) }
+
+func (r *receiver) fetching() bool { return r.transfers > 0 || r.release != nil }
+
+// mayKeep reports whether files may be kept for a receiver. The caller holds mu.
+func (s *SentCheckpoints) mayKeep(r *receiver, now int64) bool {
+	return !r.stalled(now) && (!r.standby || !s.lowDisk)
+}
+
+// SetLowDisk says whether the disk lacks room for a standby's checkpoint. The next Update releases it.
+func (s *SentCheckpoints) SetLowDisk(low bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lowDisk = low
+}
 
 // setPinned pins or releases the segments of the receiver's checkpoint.
 func (r *receiver) setPinned(pinned bool) {
@@ -73,7 +105,7 @@ func (s *SentCheckpoints) Begin(to string, c Checkpoint, now int64) (end func(ar
 
 	r := s.receiver(to, now)
 	var release func()
-	if !r.stalled(now) {
+	if s.mayKeep(r, now) {
 		r.transfers++
 		release = c.Pin()
 	}
@@ -82,7 +114,7 @@ func (s *SentCheckpoints) Begin(to string, c Checkpoint, now int64) (end func(ar
 		s.mu.Lock()
 		defer s.mu.Unlock()
 
-		s.receiver(to, now).endTransfer(c, arrived, now)
+		s.endTransfer(s.receiver(to, now), c, arrived, now)
 		if release != nil {
 			r.transfers--
 			release()
@@ -96,13 +128,13 @@ func (s *SentCheckpoints) receiver(id string, now int64) *receiver {
 		s.receivers = make(map[string]*receiver)
 	}
 	if s.receivers[id] == nil {
-		s.receivers[id] = &receiver{progressAt: now, endedAt: now}
+		s.receivers[id] = &receiver{standby: raftgroup.IsStandby(id), progressAt: now, endedAt: now}
 	}
 	return s.receivers[id]
 }
 
 // endTransfer replaces the receiver's checkpoint if c has arrived. Only the first arrival counts as progress.
-func (r *receiver) endTransfer(c Checkpoint, arrived bool, now int64) {
+func (s *SentCheckpoints) endTransfer(r *receiver, c Checkpoint, arrived bool, now int64) {
 	r.endedAt = now
 	if !arrived {
 		return
@@ -113,7 +145,7 @@ func (r *receiver) endTransfer(c Checkpoint, arrived bool, now int64) {
 	}
 	r.setPinned(false)
 	r.checkpoint = &c
-	r.setPinned(!r.stalled(now))
+	r.setPinned(s.mayKeep(r, now))
 }
 
 // Update releases the checkpoints of the receivers that are complete or stalled. It must be called about once a
@@ -122,6 +154,7 @@ func (s *SentCheckpoints) Update(now int64, progress func(raftID string) (raftgr
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	s.countDelay(now)
 	for id, r := range s.receivers {
 		report, known := progress(id)
 		if known {
@@ -136,11 +169,34 @@ func (s *SentCheckpoints) Update(now int64, progress func(raftID string) (raftgr
 		complete := installed && report.Complete && sinceTransfer >= reportDelay
 		gone := r.stalled(now) && sinceTransfer >= forgetTime
 
-		r.setPinned(!complete && !r.stalled(now))
+		r.setPinned(!complete && s.mayKeep(r, now))
 		if (complete || gone) && r.transfers == 0 {
 			delete(s.receivers, id)
 		}
 	}
+}
+
+// countDelay updates the time for which standbys have delayed compaction. The caller holds mu.
+func (s *SentCheckpoints) countDelay(now int64) {
+	passed := time.Duration(now - s.updatedAt)
+	s.updatedAt = now
+	for _, r := range s.receivers {
+		if r.standby && s.delaysCompaction(r) {
+			s.delays = append(s.delays, delay{now, passed})
+			s.delayed += passed
+		}
+	}
+
+	for len(s.delays) > 0 && now-s.delays[0].end >= int64(standbyPeriod) {
+		s.delayed -= s.delays[0].length
+		s.delays = s.delays[1:]
+	}
+}
+
+// delaysCompaction reports whether compaction must wait for a receiver. The caller holds mu.
+func (s *SentCheckpoints) delaysCompaction(r *receiver) bool {
+	mayDelay := !r.standby || (s.delayed < standbyDelay && !s.lowDisk)
+	return r.fetching() && mayDelay
 }
 
 // Any reports whether compaction must wait, because a peer is receiving a checkpoint or fetching its segments.
@@ -149,7 +205,7 @@ func (s *SentCheckpoints) Any() bool {
 	defer s.mu.Unlock()
 
 	for _, r := range s.receivers {
-		if r.transfers > 0 || r.release != nil {
+		if s.delaysCompaction(r) {
 			return true
 		}
 	}

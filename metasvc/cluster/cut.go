@@ -1,0 +1,310 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+)
+
+// The groups reach a standby independently, so its logs end at different times. A message that has moved from one
+// group to another could then be in neither. The standby therefore asks for cuts: the positions of all groups at one
+// moment. The catalog's leader takes a cut in three steps, each of which it sends to all leaders at once:
+//
+//  1. Check. Every leader answers, so that nothing is held for a node that is down.
+//  2. Hold. Each leader notes its commit index, and lets no later entry have an effect; see raftgroup.Hold.
+//  3. Release. Each leader ends its hold, and confirms that the hold and its leadership have lasted until then.
+//
+// Between the last two steps all groups are held. Whatever had an effect by then, such as a confirm, is within the cut.
+// Whatever is within the cut was committed by then, so its causes are within the cut too. This also holds for a cause
+// that has passed through a client. The standby takes no part in the steps, so no confirm waits for it.
+
+const (
+	// maxHold is the longest time for which a leader holds its commits. It is reached if another node fails during a cut.
+	maxHold = 250 * time.Millisecond
+	// After a cut, the next one waits restFactor times as long as commits were held, but at most maxRest.
+	restFactor = 9
+	maxRest    = time.Second
+)
+
+// Cut holds a position of the catalog and of each ready data group. The entries up to them are what a power cut of all
+// nodes at one moment could have left. A Cut is immutable.
+type Cut struct {
+	// Time is the cluster's time just before that moment. Nothing but reports depends on it.
+	Time      time.Time            `json:"time"`
+	Positions []raftgroup.Position `json:"positions"` // by group
+	// Sealed is the number of the switch that had ended the writes of every group, or 0.
+	Sealed uint64 `json:"sealed,omitempty"`
+}
+
+// RequestCut runs on a standby. It returns a cut of a moment after the start of the call.
+func (mgr *Manager) RequestCut(ctx context.Context) (*Cut, error) {
+	leader, _ := mgr.cfg.Leaders.Get(metasvc.CatalogGroup)
+	address, err := mgr.resolve(leader)
+	if err != nil {
+		return nil, errors.New("the cluster does not answer, or its catalog has no leader")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	reply, _, err := call(ctx, mgr, leader, address, clusterpb.NodeClient.TakeCut, mgr.ownStandbyStatus())
+	if err != nil {
+		return nil, fmt.Errorf("the cluster does not answer: %w", err)
+	}
+	if reply.Failure != "" {
+		return nil, errors.New(reply.Failure)
+	}
+
+	cut := &Cut{Time: time.UnixMilli(reply.Time).UTC(), Sealed: reply.Sealed}
+	for _, p := range reply.Positions {
+		cut.Positions = append(cut.Positions, raftgroup.Position{Group: p.Group, Epoch: p.Epoch, Index: p.Index, Term: p.Term})
+	}
+	return cut, nil
+}
+
+// TakeCut implements clusterpb.NodeServer.
+func (s service) TakeCut(ctx context.Context, status *clusterpb.StandbyStatus) (*clusterpb.Cut, error) {
+	from, err := s.memberCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !raftgroup.IsStandby(from.Raft) {
+		return nil, errors.New("cluster: only the standby may ask for a cut")
+	}
+	return cutOrFailure(s.cutter.take(status.Reached)), nil
+}
+
+// Hold implements clusterpb.NodeServer.
+func (s service) Hold(ctx context.Context, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
+	if _, err := s.memberCaller(ctx); err != nil {
+		return nil, err
+	}
+	return cutOrFailure(s.cutter.serve(req)), nil
+}
+
+// cutOrFailure puts an error into the reply, because a failed call would close the connection that heartbeats share.
+func cutOrFailure(cut *clusterpb.Cut, err error) *clusterpb.Cut {
+	if err != nil {
+		return &clusterpb.Cut{Failure: validText(err.Error())}
+	}
+	return cut
+}
+
+// cutter is a node's part in cuts. It is safe for concurrent use.
+type cutter struct {
+	mgr *Manager
+
+	taking sync.Mutex // held while this node takes a cut
+	nextAt time.Time  // guarded by taking
+
+	mu      sync.Mutex
+	round   uint64
+	holds   []*raftgroup.Hold // of that round
+	reached int64             // the last HoldRequest.Reached
+	heardAt time.Time         // when it arrived
+}
+
+// cutGroups returns the groups that a cut must include, with their epochs.
+func cutGroups(s *catalog.State) map[uint32]uint32 {
+	epochs := map[uint32]uint32{metasvc.CatalogGroup: 0}
+	s.DataGroups(func(d *catalog.DataGroup) {
+		if d.Ready {
+			epochs[d.ID] = d.Epoch
+		}
+	})
+	return epochs
+}
+
+// take takes a cut. It does not depend on its caller's context, because it must release what it has held.
+func (c *cutter) take(reached int64) (*clusterpb.Cut, error) {
+	c.taking.Lock()
+	defer c.taking.Unlock()
+	replicas := c.mgr.replicas.Load()
+	if replicas == nil || !kernel.Sleep(c.mgr.ctx, time.Until(c.nextAt)) {
+		return nil, errStarting
+	}
+
+	before := replicas.Catalog.State()
+	led, err := c.groupsByLeader(before)
+	if err != nil {
+		return nil, err
+	}
+	cut, err := c.runSteps(cutRound{id: rand.Uint64(), led: led, reached: reached})
+	if err != nil {
+		return nil, err
+	}
+
+	// The catalog's position lies between the two states, so it has the same groups if they do.
+	ctx, cancel := context.WithTimeout(c.mgr.ctx, askTime)
+	defer cancel()
+	log := replicas.group(metasvc.CatalogGroup).Raft
+	if err := log.AwaitApplied(ctx, log.LastChange()); err != nil {
+		return nil, errors.New("the catalog is slow to apply its changes")
+	}
+
+	held := map[uint32]uint32{}
+	for _, p := range cut.Positions {
+		held[p.Group] = p.Epoch
+	}
+	if !maps.Equal(held, cutGroups(before)) || !maps.Equal(held, cutGroups(replicas.Catalog.State())) {
+		return nil, errors.New("the data groups are changing")
+	}
+
+	last := before.LastSwitch()
+	lacksSeal := func(p *clusterpb.Position) bool {
+		return p.Group != metasvc.CatalogGroup && p.Seal != SealToken(c.mgr.Self().Cluster, last.Number)
+	}
+	if last.Active() && !slices.ContainsFunc(cut.Positions, lacksSeal) {
+		cut.Sealed = last.Number
+	}
+	return cut, nil
+}
+
+// groupsByLeader returns the groups of a cut by the Raft ID of their leader. This node must lead the catalog.
+func (c *cutter) groupsByLeader(s *catalog.State) (map[string][]uint32, error) {
+	led := map[string][]uint32{}
+	for _, id := range slices.Sorted(maps.Keys(cutGroups(s))) {
+		leader, _ := c.mgr.cfg.Leaders.Get(id)
+		if leader == "" || (id == metasvc.CatalogGroup && leader != c.mgr.Self().Raft) {
+			return nil, fmt.Errorf("%s has no leader", kernel.Location{Group: id})
+		}
+		led[leader] = append(led[leader], id)
+	}
+	return led, nil
+}
+
+// cutRound is one attempt to take a cut.
+type cutRound struct {
+	id      uint64
+	led     map[string][]uint32
+	reached int64
+}
+
+// runSteps runs the three steps. The caller holds taking.
+func (c *cutter) runSteps(round cutRound) (*clusterpb.Cut, error) {
+	if _, err := c.step(round, clusterpb.HoldRequest_CHECK); err != nil {
+		return nil, err
+	}
+
+	at, begun := kernel.Now(), time.Now()
+	_, holdErr := c.step(round, clusterpb.HoldRequest_HOLD)
+	held := time.Since(begun)
+	positions, err := c.step(round, clusterpb.HoldRequest_RELEASE)
+	c.nextAt = time.Now().Add(min(restFactor*held, maxRest))
+
+	slices.SortFunc(positions, func(a, b *clusterpb.Position) int { return cmp.Compare(a.Group, b.Group) })
+	return &clusterpb.Cut{Time: at.UnixMilli(), Positions: positions}, cmp.Or(holdErr, err)
+}
+
+// step sends a step to all leaders, and waits for their answers.
+func (c *cutter) step(round cutRound, step clusterpb.HoldRequest_Step) (positions []*clusterpb.Position, err error) {
+	ctx, cancel := context.WithCancel(c.mgr.ctx) // an expired deadline would close the shared connection
+	defer cancel()
+	defer time.AfterFunc(maxHold, cancel).Stop()
+
+	var mu sync.Mutex
+	var calls errgroup.Group
+	for leader, groups := range round.led {
+		calls.Go(func() error {
+			part, err := c.ask(ctx, leader, &clusterpb.HoldRequest{Step: step, Round: round.id, Groups: groups, Reached: round.reached})
+			mu.Lock()
+			defer mu.Unlock()
+			positions = append(positions, part.GetPositions()...)
+			return err
+		})
+	}
+	err = calls.Wait()
+	return positions, err
+}
+
+func (c *cutter) ask(ctx context.Context, leader string, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
+	if leader == c.mgr.Self().Raft {
+		return c.serve(req)
+	}
+
+	var part *clusterpb.Cut
+	address, err := c.mgr.resolve(leader)
+	if err == nil {
+		part, _, err = call(ctx, c.mgr, leader, address, clusterpb.NodeClient.Hold, req)
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("the leader of %s does not answer within %v", kernel.Location{Group: req.Groups[0]}, maxHold)
+	case part.Failure != "":
+		return nil, errors.New(part.Failure)
+	}
+	return part, nil
+}
+
+// serve runs a step on the groups that this node leads.
+func (c *cutter) serve(req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.reached, c.heardAt = req.Reached, time.Now()
+	switch {
+	case req.Step == clusterpb.HoldRequest_RELEASE && req.Round == c.round:
+		return c.release()
+	case req.Step == clusterpb.HoldRequest_RELEASE:
+		return nil, errors.New("another cut has begun")
+	case req.Step == clusterpb.HoldRequest_HOLD:
+		_, _ = c.release() // that round fails
+		c.round = req.Round
+	}
+
+	for _, id := range req.Groups {
+		r := c.mgr.replicas.Load().group(id)
+		if r == nil || !r.Raft.Leadership().Leader {
+			return nil, fmt.Errorf("%s has no leader", kernel.Location{Group: id})
+		}
+		if req.Step == clusterpb.HoldRequest_CHECK {
+			continue
+		}
+
+		hold, err := r.Raft.Hold(maxHold)
+		if err != nil {
+			return nil, fmt.Errorf("%s is changing its leader", kernel.Location{Group: id})
+		}
+		c.holds = append(c.holds, hold)
+	}
+	return new(clusterpb.Cut), nil
+}
+
+// release ends all holds. The caller holds mu.
+func (c *cutter) release() (part *clusterpb.Cut, failure error) {
+	part = new(clusterpb.Cut)
+	for _, hold := range c.holds {
+		p, err := hold.Release()
+		if err != nil {
+			failure = errors.New("a leader has changed, or the nodes are slow to answer each other")
+		}
+		position := &clusterpb.Position{Group: p.Group, Epoch: p.Epoch, Index: p.Index, Term: p.Term, Seal: p.Seal}
+		part.Positions = append(part.Positions, position)
+	}
+	c.holds = nil
+	return part, failure
+}
+
+// reachedSince returns the time that the standby has reached, in Unix milliseconds, if a cut has brought it since at.
+// Otherwise it returns 0.
+func (c *cutter) reachedSince(at time.Time) int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.heardAt.Before(at) {
+		return 0
+	}
+	return c.reached
+}
