@@ -6,25 +6,34 @@ import "strconv"
 // the last start. A different number identifies the first start after a restore.
 const restoresMark = "restores"
 
+// promotionMark likewise records the cluster from which the node was promoted.
+const promotionMark = "promotion"
+
 // RestartedAlone reports whether this process is an ordinary start of a single node. As in RabbitMQ, such a start
 // deletes the temporary queues and imports the definitions file again. The result is valid once the broker is ready.
 //
 // The result is false for a node that expects peers, even while it is alone. It is also false at the first start after
-// a restore, when the node must serve everything that the backup holds.
+// a restore or a promotion, when the node must serve everything that the copy holds.
 func (b *Broker) RestartedAlone() bool { return b.restartedAlone.Load() }
 
 // finishRestart decides the result of RestartedAlone and, if that is true, deletes the temporary queues. It can be
 // repeated after an error.
 func (b *Broker) finishRestart() error {
+	marks := map[string]string{promotionMark: b.Node.Identity.PromotedFrom}
 	if restores := len(b.View.State().Restores()); restores > 0 {
-		mark := strconv.Itoa(restores)
-		b.restored = b.restored || string(b.Topology.Mark(restoresMark)) != mark
-		if b.restored {
-			return b.Topology.SetMark(restoresMark, []byte(mark))
+		marks[restoresMark] = strconv.Itoa(restores)
+	}
+	for name, mark := range marks {
+		if mark == "" || string(b.Topology.Mark(name)) == mark {
+			continue
+		}
+		b.restored = true
+		if err := b.Topology.SetMark(name, []byte(mark)); err != nil {
+			return err
 		}
 	}
 
-	if !b.Node.Alone() || b.Node.ExpectsPeers() {
+	if b.restored || !b.Node.Alone() || b.Node.ExpectsPeers() {
 		return nil
 	}
 	b.restartedAlone.Store(true)

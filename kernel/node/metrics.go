@@ -19,6 +19,9 @@ var (
 	descMembers = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
 	descRelayed = newDesc("cluster_relayed_peers",
 		"Nodes that this node calls through a third one, because the direct link has failed.")
+	descStandbyFollowing = newDesc("standby_following", "1 while the standby is reachable and has a whole copy that it advances.", "standby")
+	descStandbyLag       = newDesc("standby_lag_seconds",
+		"Age of the state that a promotion of the standby would give. It is absent while that is unknown.", "standby")
 	descLeaving = newDesc("cluster_removals", "Nodes that are being removed.")
 	descLoad    = newDesc("cluster_load",
 		"Load of the data groups that this node leads, by which the cluster is balanced.", "kind")
@@ -73,7 +76,7 @@ func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
 		descVersion, descSupported, descMismatches, descClockOffset,
 		descClockAgreed, descSyncs, descSyncTime, descWALBytes, descWALFiles,
-		descLogCache, descDiscards} {
+		descLogCache, descDiscards, descStandbyFollowing, descStandbyLag} {
 		ch <- d
 	}
 	for _, d := range tierDescs {
@@ -146,6 +149,13 @@ func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) 
 	if n.Cluster != nil {
 		s = n.Cluster.Known()
 	}
+	if s.Standby != nil {
+		gauge(descStandbyFollowing, flag(s.Standby.State == kernel.StandbyFollowing), s.Standby.Name)
+		if lag, known := s.Standby.Lag(); known {
+			gauge(descStandbyLag, lag.Seconds(), s.Standby.Name)
+		}
+	}
+
 	var missing, leaving float64
 	for _, m := range s.Nodes {
 		missing += flag(m.State == kernel.NodeUnreachable || m.State == kernel.NodeRefused)

@@ -28,6 +28,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/objectstore"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -58,6 +59,10 @@ type Config struct {
 	Traffic    prometheus.Collector  // client metrics, exported with the node's own; may be nil
 	Discards   *kernel.Discards
 	Tasks      *background.Registry // may be nil
+
+	// A standby needs ApplyLimits and Standby, and no other node has them; see package standby.
+	ApplyLimits *raftgroup.ApplyLimits
+	Standby     func() kernel.StandbyStatus
 
 	// OnFailure is called when the replicas fail permanently. It may run before Open returns.
 	OnFailure func(error)

@@ -46,6 +46,12 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if n.Identity, n.lock, err = datadir.Open(fsys, dir, n.cfg.NodeID, join); err != nil {
 		return err
 	}
+	if n.Identity.IsStandby() != (n.cfg.Standby != nil) {
+		return fmt.Errorf("%s: %w", dir, datadir.ErrRole)
+	}
+	if err := cluster.CheckFence(fsys, dir, n.Identity.Cluster); err != nil {
+		return err
+	}
 	if err := datadir.RemoveScratch(fsys, dir); err != nil {
 		return err
 	}
@@ -93,11 +99,12 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		FS:  fsys,
 		Dir: path.Join(dir,
 			datadir.CatalogDir),
-		NodeID:    n.ID(),
-		Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
-		Transport: n.transport(metasvc.CatalogGroup),
-		Timing:    n.timing(),
-		OnApply:   n.onCatalog,
+		NodeID:      n.ID(),
+		Bootstrap:   n.bootstrapServers(!n.Identity.Joined()),
+		Transport:   n.transport(metasvc.CatalogGroup),
+		Timing:      n.timing(),
+		ApplyLimits: n.cfg.ApplyLimits,
+		OnApply:     n.onCatalog,
 		OnLead: func(l raftgroup.Leadership) {
 			n.leaders.SetLocal(metasvc.CatalogGroup, l)
 		},
@@ -214,7 +221,7 @@ func (n *Node) advise(err error) error {
 	case !datadir.NeedsRecovery(err):
 		return err
 	case len(cluster.Others(fsys, n.cfg.DataDir)) > 0:
-		return fmt.Errorf("%w; %w", err, datadir.ErrMember)
+		return fmt.Errorf("%w; %w", err, datadir.MemberAdvice(fsys, n.cfg.DataDir))
 	}
 	return fmt.Errorf("%w; run `trivium recover --check` to list the losses", err)
 }
@@ -305,6 +312,8 @@ func (n *Node) resumeRejoin(fsys vfs.FS, dir string) error {
 		Node:           n.Identity.Node,
 		Raft:           r.Raft,
 		Incarnation:    r.Incarnation,
+		PromotedFrom:   n.Identity.PromotedFrom, // its configuration may still say cluster.standby
+		Replaces:       n.Identity.Replaces,
 	}
 	return nil
 }

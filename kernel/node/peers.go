@@ -119,6 +119,11 @@ func (n *Node) checkClusterListener() error {
 	if n.clustered() {
 		return nil
 	}
+	if n.Alone() && len(n.Catalog.Raft().Standbys()) > 0 { // the node would not learn of a promotion
+		return fmt.Errorf("%w: %s has a standby, but cluster.listen is off: start with --cluster HOST:PORT; "+
+			"`trivium cluster remove` then removes the standby", datadir.ErrCluster, n.cfg.DataDir)
+	}
+
 	members := len(n.Catalog.Raft().Servers())
 	if members > 1 || (members == 0 && n.Identity.Joined()) {
 		return fmt.Errorf("%w: %s belongs to a cluster with other nodes, but cluster.listen is off: "+
@@ -147,6 +152,11 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		Advertise:      c.Advertise,
 		Seeds:          seeds,
 		Former:         n.rejoin.Previous(),
+		FormerClusters: f.FormerClusters,
+		Replaces:       f.Replaces,
+		Promoted:       f.PromotedFrom != "",
+		Standby:        n.cfg.Standby,
+		ObjectLocation: n.ObjectLocation(),
 		TLS:            c.TLS,
 		FS:             fsys,
 		Dir:            dir,
@@ -225,7 +235,9 @@ func (n *Node) onRejected(r *cluster.Refusal) { n.Fail(r) }
 
 // attach registers this node's replicas with the cluster.
 func (n *Node) attach(groups []cluster.Replica) {
-	n.background.Go(n.catchUp)
+	if !n.Identity.IsStandby() { // only logins wait for it
+		n.background.Go(n.catchUp)
+	}
 	n.background.Go(n.watchAlarms)
 	if n.Cluster == nil {
 		return

@@ -204,6 +204,9 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 			Timing:    n.timing(),
 			KeepBytes: 1,             // the log from the older checkpoint on is enough
 			KeepPeers: n.logUnit / 2, // several groups share the WAL
+
+			SealHolds:   func(token string) bool { return cluster.SealHolds(token, n.ClusterID(), n.Catalog.State()) },
+			ApplyLimits: n.cfg.ApplyLimits,
 		},
 		Logger:        n.log,
 		Now:           n.cfg.Now,
@@ -260,9 +263,9 @@ func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 	}
 }
 
-// yield prepares the planned transfer of a group's leadership. The caller must call resume
+// Yield prepares the planned transfer of a group's leadership, or its seal. The caller must call resume
 // when the transfer has succeeded or failed.
-func (n *Node) yield(ctx context.Context, r Replica) (resume func()) {
+func (n *Node) Yield(ctx context.Context, r Replica) (resume func()) {
 	resume = func() {}
 	if n.started.Load() {
 		resume = n.cfg.OnYield(ctx, r.ID)
@@ -282,7 +285,7 @@ func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
 	if err := r.Store.Raft().Answers(ctx, to); err != nil {
 		return err // do not pause clients for an unreachable target
 	}
-	defer n.yield(ctx, r)()
+	defer n.Yield(ctx, r)()
 	return r.Store.Raft().TransferLeadershipTo(ctx, to)
 }
 

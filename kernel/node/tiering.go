@@ -26,10 +26,19 @@ func (n *Node) openBucket() *tier.Bucket {
 		Store:    n.cfg.ObjectStore,
 		Cluster:  n.Identity.Cluster,
 		Former:   n.Identity.FormerClusters,
+		ReadOnly: n.Identity.IsStandby() || n.Identity.Drill,
 		Home:     objectHome{n},
 		Logger:   n.log,
 		Tasks:    n.cfg.Tasks,
 	})
+}
+
+// ObjectLocation returns the location of this node's object store, or "" if it has none.
+func (n *Node) ObjectLocation() string {
+	if n.cfg.ObjectStore == nil {
+		return ""
+	}
+	return n.cfg.ObjectStore.Location()
 }
 
 // topicConfig implements store.Config.TopicConfig.

@@ -32,7 +32,7 @@ func (n *Node) ClusterVersion() version.Number { return n.Catalog.State().Versio
 func (n *Node) Versions() VersionStatus {
 	state := n.Catalog.State()
 	status := VersionStatus{Current: state.Version(), Available: version.Latest}
-	state.Nodes(func(c *catalog.Node) {
+	state.AllNodes(func(c *catalog.Node) {
 		if c.Raft != n.ID() {
 			status.Members = append(status.Members, MemberVersion{c.ID, c.Version, c.Supports})
 			status.Available = min(status.Available, c.Supports.Max)

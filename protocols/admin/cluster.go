@@ -102,6 +102,23 @@ func clusterSetIntendedSize(c *caller, req *api.PutIntendedSizeRequest) (api.NoC
 	return api.NoContent{}, c.s.broker.SetIntendedSize(c.ctx, req.Body.Size)
 }
 
+func newStandbyInfo(s *kernel.StandbyStatus) api.Standby {
+	out := api.Standby{
+		Name:     s.Name,
+		Address:  s.Address,
+		Version:  s.Version,
+		State:    string(s.State),
+		Behind:   -1,
+		Waiting:  s.Waiting,
+		Warnings: s.Warnings,
+		Switch:   s.Switch,
+	}
+	if lag, known := s.Lag(); known {
+		out.Behind = lag.Milliseconds()
+	}
+	return out
+}
+
 func newRemovalInfo(r *kernel.NodeRemoval) *api.Removal {
 	if r == nil {
 		return nil
@@ -126,6 +143,9 @@ func (c *caller) describeCluster() *api.Cluster {
 	out.Rebalance = newRebalanceInfo(s.Rebalancing)
 	out.ReplicationFactor = s.ReplicationFactor
 	out.ClockProblems = s.ClockProblems()
+	if s.Standby != nil {
+		out.Standbys = []api.Standby{newStandbyInfo(s.Standby)}
+	}
 
 	for _, n := range s.Nodes {
 		info := api.ClusterNode{

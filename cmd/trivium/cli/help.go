@@ -26,7 +26,7 @@ var commandGroups = []struct {
 	{"Find out what is wrong", []string{"status", "find", "explain", "trace", "log-level", "debug"}},
 	{"Control access", []string{"user", "role", "identity", "tenant", "permission", "topic-permission", "rule", "quota"}},
 	{"Operate a cluster", []string{
-		"cluster", "node", "backup", "restore", "recover", "accept-loss", "tiered-storage", "migrate",
+		"cluster", "node", "backup", "restore", "recover", "promote", "accept-loss", "tiered-storage", "migrate",
 	}},
 	{"Set up this tool", []string{"profile", "version"}},
 }

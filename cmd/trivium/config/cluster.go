@@ -17,6 +17,7 @@ type Cluster struct {
 	Listen    Address       `key:"listen" default:"off" flag:"cluster" about:"listen address for other nodes (''host:port'' or off); defaults to 127.0.0.1:7420 when cluster.join is set"`
 	Advertise string        `key:"advertise" flag:"advertise" about:"''host:port'' at which other nodes reach this node; empty uses cluster.listen"`
 	Join      []string      `key:"join" flag:"join" about:"seed nodes of the cluster to join (''host:port,...''); the first seed creates the cluster once a majority of the seeds has started with empty data"`
+	Standby   bool          `key:"standby" default:"false" flag:"standby" about:"join with an empty data directory as the standby, which copies everything and serves no clients until trivium promote"`
 	CA        string        `key:"ca" about:"PEM ''file'' with the CA certificate that signed all node certificates; required unless the cluster uses only loopback addresses"`
 	Cert      string        `key:"cert" about:"PEM ''file'' with this node's cluster certificate, issued for the name trivium-node-ID"`
 	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
@@ -60,6 +61,9 @@ func (c *Config) checkCluster(p *problems) {
 		p.add("node.zone", "must be at most 63 letters, digits, dots, hyphens and underscores")
 	}
 	k := &c.Cluster
+	if k.Standby && (len(k.Join) == 0 || c.Dev) {
+		p.add("cluster.standby", "needs cluster.join (--join) and a data directory")
+	}
 	if k.Listen.Off() {
 		if len(k.Join) > 0 {
 			p.add("cluster.join", "needs cluster.listen, which is off")

@@ -14,10 +14,15 @@ import (
 // cluster returns the node's cluster configuration.
 func (p *process) cluster(loaded *config.Loaded) node.Cluster {
 	c := &p.config.Cluster
+	seeds := c.Join
+	if c.Standby { // for a broker, they name the cluster that it has replaced
+		seeds = nil
+	}
+
 	return node.Cluster{
 		Listen:            string(c.Listen),
 		Advertise:         c.Advertise,
-		Join:              c.Join,
+		Join:              seeds,
 		TLS:               c.Certificates(),
 		Listeners:         p.advertisedListeners(),
 		Heartbeat:         c.Heartbeat,

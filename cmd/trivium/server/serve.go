@@ -54,7 +54,7 @@ func Run(loaded *config.Loaded) error {
 	logWarnings(log, loaded.Warnings)
 	memory := limitMemory(int64(c.Memory.Limit))
 	tuneCollector(signals)
-	p, err := openNode(signals, loaded, memory, log, recent)
+	p, err := openPromoted(signals, loaded, memory, log, recent)
 	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info().Msg("stopped during startup")
 		return nil
@@ -95,7 +95,10 @@ func Run(loaded *config.Loaded) error {
 
 	discards := p.broker.Node.Discards
 	before := maps.Collect(discards.All())
-	err = errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, p.close, log))
+	err = failure
+	if !p.mustExitAtOnce() {
+		err = errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, p.close, log))
+	}
 	logDiscardsSince(before, discards, log)
 	if err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))

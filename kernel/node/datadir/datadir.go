@@ -53,6 +53,12 @@ type Identity struct {
 	// FormerClusters lists the IDs that ForceNewCluster has replaced. Remote segments lie under
 	// them until they are copied.
 	FormerClusters []string `json:"former_clusters,omitempty"`
+	// Replaces holds the node's identities in those former clusters whose nodes must stop when they meet it.
+	Replaces []cluster.Former `json:"replaces,omitempty"`
+	// PromotedFrom is the cluster whose standby the node was.
+	PromotedFrom string `json:"promoted_from,omitempty"`
+	// Drill marks the promoted copy of a standby. It stops no node and writes no objects.
+	Drill bool `json:"drill,omitempty"`
 	// Secret seeds fake SCRAM keys for unknown users. It is persisted so that they do not
 	// change on restart.
 	Secret []byte `json:"secret,omitempty"`

@@ -32,25 +32,57 @@ type NewCluster struct {
 	Catalog  uint64            // last index of the catalog log
 	Messages map[uint32]uint64 // last index of each data group's log
 	Lacks    []Finding         // segments and data groups that only other nodes had
+
+	preview   bool       // nothing is changed
+	promotion *Promotion // nil unless the node is a standby
 }
 
 // ForceNewCluster makes a stopped node the only member of a new cluster, keeping its
 // log. Data held only by other nodes is lost. With accept, corrupt data is first
 // discarded as by Recover, and data groups without a replica on this node restart empty.
+// Without accept, a missing segment or replica is an error, and the result lists it.
 // It can be retried after an error or crash; the node does not
-// serve clients in between. Errors match ErrSingleNode, ErrLocked or ErrIncomplete, or
+// serve clients in between. Errors match ErrSingleNode, ErrRole, ErrLocked or ErrIncomplete, or
 // report corruption.
 func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCluster, error) {
 	var c NewCluster
-	if _, err := fsys.List(dir); err != nil {
-		return c, fmt.Errorf("data directory: %w", err)
-	}
+	err := c.lockAndForce(fsys, dir, accept, now)
+	return c, err
+}
 
+// PreviewNewCluster returns what ForceNewCluster would keep and give up, and leaves the node in its cluster.
+func PreviewNewCluster(fsys vfs.FS, dir string) (NewCluster, error) {
+	c := NewCluster{preview: true}
+	err := c.lockAndForce(fsys, dir, false, time.Time{})
+	return c, err
+}
+
+func (c *NewCluster) lockAndForce(fsys vfs.FS, dir string, accept bool, now time.Time) error {
+	if _, err := fsys.List(dir); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	if id, _ := ReadIdentity(fsys, dir); id.IsStandby() { // force reports an unreadable identity
+		return fmt.Errorf("%w: %s belongs to a standby; use `trivium promote`", ErrRole, dir)
+	}
 	lock, err := Lock(fsys, dir)
 	if err != nil {
-		return c, err
+		return err
 	}
 
+	err = c.force(fsys, dir, accept, now)
+	switch {
+	case err == nil:
+	case NeedsRecovery(err) && !accept:
+		err = fmt.Errorf("%s: %w; add --accept-loss to --force-new-cluster to discard the corrupt or missing data and list the losses",
+			dir, err)
+	default:
+		err = fmt.Errorf("%s: %w", dir, err)
+	}
+	return errors.Join(err, lock.Close())
+}
+
+// force does the work of ForceNewCluster in a locked directory.
+func (c *NewCluster) force(fsys vfs.FS, dir string, accept bool, now time.Time) (err error) {
 	if accept {
 		r := &recovery{fs: fsys, dir: dir, work: path.Join(dir, scratchDir), now: now}
 		if err = r.dryRun(); err == nil && len(r.out.Findings) > 0 {
@@ -58,19 +90,32 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 		}
 		c.Recovery = r.out
 	}
+	if err != nil {
+		return err
+	}
+	return c.isolate(fsys, dir, accept, now)
+}
 
-	if err == nil {
-		err = c.isolate(fsys, dir, accept, now)
+// atCut reports whether a standby is promoted with a state of which it has every segment.
+func (c *NewCluster) atCut() bool { return c.promotion != nil && c.promotion.Truncate != nil }
+
+// succeed gives the node the identity of the new cluster's first member.
+func (c *NewCluster) succeed(file *Identity, state *catalog.State) {
+	if file.IsStandby() {
+		file.PromotedFrom = file.Cluster
+		file.Drill = c.promotion != nil && c.promotion.Drill != nil
 	}
-	switch {
-	case err == nil:
-	case NeedsRecovery(err) && !accept:
-		err = fmt.Errorf("%s: %w; add --accept-loss to --force-new-cluster to discard the corrupt data and list the losses",
-			dir, err)
-	default:
-		err = fmt.Errorf("%s: %w", dir, err)
+
+	record, listed := state.Node(file.Node)
+	removed := state.Removed(file.RaftID()) || (listed && record.Leaving)
+	if !file.Drill && !removed {
+		file.Replaces = append(file.Replaces, cluster.Former{Raft: file.RaftID(), Incarnation: file.Incarnation, Cluster: file.Cluster})
 	}
-	return c, errors.Join(err, lock.Close())
+
+	file.FormerClusters = append(file.FormerClusters, file.Cluster)
+	file.Cluster, file.Incarnation = "", ""
+	file.Bootstrap()
+	file.Used, c.Cluster = true, file.Cluster
 }
 
 func (c *NewCluster) isolate(fsys vfs.FS, dir string, accept bool, now time.Time) error {
@@ -108,6 +153,13 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 		return err
 	}
 
+	if c.atCut() {
+		if err := c.promotion.Truncate(w); err != nil {
+			return err
+		}
+	}
+
+	c.Node, c.Former = file.Node, file.Cluster
 	catalogDir, catalogLog := path.Join(dir, CatalogDir), w.Group(metasvc.CatalogGroup)
 	state, err := metasvc.Replay(fsys, catalogDir, catalogLog)
 	if err != nil {
@@ -121,15 +173,11 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 	}
 
 	kept, err := c.inspectGroups(fsys, dir, file, w, state, accept)
-	if err != nil {
+	if err != nil || c.preview {
 		return err
 	}
 
-	c.Node, c.Former = file.Node, file.Cluster
-	file.FormerClusters = append(file.FormerClusters, file.Cluster)
-	file.Cluster, file.Incarnation = "", ""
-	file.Bootstrap()
-	file.Used, c.Cluster = true, file.Cluster
+	c.succeed(&file, state)
 	if err := WriteIdentity(fsys, dir, file); err != nil {
 		return err
 	}
@@ -156,8 +204,13 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 			err = raftgroup.SetEpoch(w.Group(id), 0) // the next start takes the catalog's
 		}
 	}
+
+	var more []catalog.Op
+	if c.promotion != nil && c.promotion.Drill != nil {
+		more = c.promotion.Drill(state)
+	}
 	if err == nil {
-		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID(), now)
+		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID(), now, more...)
 	}
 
 	if err != nil {
@@ -194,7 +247,10 @@ func (c *NewCluster) inspectGroups(
 	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
 	for _, id := range ready {
 		home := path.Join(dir, GroupDir(id))
-		in, err := store.Inspect(fsys, id, home, path.Join(home, "segments"))
+		in := new(store.Inspection)
+		if !c.atCut() { // Inspect reads every segment
+			in, err = store.Inspect(fsys, id, home, path.Join(home, "segments"))
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -217,11 +273,13 @@ func (c *NewCluster) inspectGroups(
 
 	c.Lacks = lacks.out.Findings
 	switch {
-	case len(c.Others) == 0:
+	case len(c.Others) == 0 && c.promotion == nil: // a repeated promotion does every step again
 		return nil, ErrSingleNode
 	case len(missing) > 0 && !accept:
 		return nil, fmt.Errorf("%w: this node has no replica of the data groups %v, whose queues and topics would restart empty",
 			ErrIncomplete, missing)
+	case len(c.Lacks) > 0 && !accept:
+		return nil, fmt.Errorf("%w: segment files are missing or corrupt on this node (%d)", ErrIncomplete, len(c.Lacks))
 	}
 	return kept, nil
 }

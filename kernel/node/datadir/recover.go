@@ -97,7 +97,7 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	switch {
 	case err != nil || len(r.out.Findings) == 0:
 	case accept && len(cluster.Others(fsys, dir)) > 0:
-		err = fmt.Errorf("%s: %w", dir, ErrMember)
+		err = fmt.Errorf("%s: %w", dir, MemberAdvice(fsys, dir))
 	case !accept:
 		err = fmt.Errorf("%s: %w", dir, ErrCorrupt)
 	default:

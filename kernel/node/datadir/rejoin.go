@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/cluster"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -67,6 +68,9 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 		Former: cluster.Former{Raft: was.RaftID(), Incarnation: was.Incarnation, Cluster: was.Cluster},
 	}
 	r.Raft = cluster.RaftName(was.Node, r.Incarnation)
+	if was.IsStandby() {
+		r.Raft += transport.StandbySuffix
+	}
 	if err := statefile.Write(fsys, path.Join(dir, RejoinName), r); err != nil {
 		return fmt.Errorf("write %s: %w", RejoinName, err)
 	}

@@ -196,6 +196,24 @@ type Cluster struct {
 	Rebalance         Rebalance `json:"rebalance"`
 
 	ClockProblems []string `json:"clock_problems,omitempty"`
+	// Standbys has at most one element. A standby is not among the nodes.
+	Standbys []Standby `json:"standbys,omitempty"`
+}
+
+// Standby describes a node that keeps a copy of the whole cluster.
+type Standby struct {
+	Name    string `json:"name"`
+	Address string `json:"address"`
+	Version string `json:"version"`
+	// State is following, copying or unreachable.
+	State string `json:"state"`
+	// Behind is the age of the state that a promotion would give, or -1 if there is none or it is unknown.
+	Behind int64 `json:"behind_ms"`
+	// Waiting says why that state does not advance.
+	Waiting  string   `json:"waiting,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	// Switch is "sealed" or "handed over" while a planned switch stops the cluster's writes.
+	Switch string `json:"switch,omitempty"`
 }
 
 // ClusterNode describes a member of the cluster.

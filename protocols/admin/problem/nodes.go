@@ -35,6 +35,10 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 		return !isLoopback(n.Address)
 	})
 
+	if cluster.Standby != nil {
+		list = append(list, standbyProblems(cluster.Standby, s.deleteDelay())...)
+	}
+
 	nodes := s.broker.Status.Nodes(ctx)
 	for _, n := range nodes {
 		list = slices.Concat(list, alarms(n), certificates(n, kernel.Now()),

@@ -57,6 +57,7 @@ const (
 	NoQuorum       Kind = "no_quorum"
 	MissingReplica Kind = "missing_replica"
 	FewNodes       Kind = "few_nodes"
+	Standby        Kind = "standby"
 	CriticalZone   Kind = "critical_zone"
 	SlowDisk       Kind = "slow_disk"
 	Clock          Kind = "clock"
@@ -86,8 +87,8 @@ const (
 
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
-	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, FewNodes, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles,
-	Loopback, SharedAddress, AnonymousUser, DefinitionsFile,
+	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, FewNodes, Standby, SlowDisk, CriticalZone, Clock, Certificate,
+	OpenFiles, Loopback, SharedAddress, AnonymousUser, DefinitionsFile,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
 	KeptHistory, FullQueue, Discards, Refusals, OvertakenGroup, UnusedGroups, Policy, Unchecked,
 }

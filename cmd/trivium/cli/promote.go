@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
+	"github.com/trivium-mq/trivium/cmd/trivium/server"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/node/standby"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+func promoteCommand(out io.Writer) *cobra.Command {
+	var data string
+	var request standby.Request
+	cmd := &cobra.Command{
+		Use:   "promote",
+		Short: "Make the standby on this machine serve clients in place of its cluster",
+		Long: "Make the standby on this machine serve clients in place of its cluster.\n" +
+			"\n" +
+			"Without flags this is a planned switch, which loses nothing: the cluster ends its writes, hands\n" +
+			"over, and stops. If the cluster does not answer, the command changes nothing, and prints the\n" +
+			"time that the standby has reached. --accept-loss then gives up what was confirmed after it.",
+		Example: "  trivium promote --data /var/lib/trivium",
+		Args:    noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if cmd.Flags().Changed("drill") && request.Drill == "" { // an unset variable must not start a real switch
+				return apiclient.UsageError{Err: errors.New("--drill needs a directory")}
+			}
+			if err := errors.Join(checkPromotion(request), checkDataDir(data)); err != nil {
+				return err
+			}
+			if request.Drill != "" {
+				if request.Drill, err = filepath.Abs(request.Drill); err != nil {
+					return err
+				}
+			}
+
+			return keepOwner(data, func() error {
+				report, err := standby.Submit(cmd.Context(), data, request, server.DrillChanges)
+				for line := range strings.Lines(report) {
+					fmt.Fprintln(out, cell(strings.TrimSuffix(line, "\n")))
+				}
+				return server.Classify(err)
+			})
+		},
+	}
+
+	flags := cmd.Flags()
+	flags.StringVar(&data, "data", "./data", "data `directory` of the standby; with --cancel, of any running node")
+	flags.BoolVar(&request.AcceptLoss, "accept-loss", false, "do not wait for the cluster, and lose what the standby lacks")
+	flags.BoolVar(&request.Latest, "latest", false, "keep all that has arrived, although the data groups then end at different times")
+	flags.StringVar(&request.Drill, "drill", "", "promote a copy in this new `directory`, and go on as a standby")
+	flags.BoolVar(&request.Cancel, "cancel", false, "cancel a planned switch that has not reached its handover")
+	return cmd
+}
+
+// checkPromotion refuses flags that contradict each other.
+func checkPromotion(r standby.Request) error {
+	switch {
+	case r.Cancel && r != (standby.Request{Cancel: true}):
+		return apiclient.UsageError{Err: errors.New("--cancel takes no other flag than --data")}
+	case r.Latest && !r.AcceptLoss && r.Drill == "":
+		return apiclient.UsageError{Err: errors.New("--latest needs --accept-loss or --drill")}
+	}
+	return nil
+}
+
+// liftFence lets the stopped node in dir serve again after its cluster was replaced or sealed.
+func liftFence(out io.Writer, dir string, yes bool) error {
+	if !yes {
+		return apiclient.UsageError{
+			Err: errors.New("--lift-fence lets this cluster confirm messages again, although another node has replaced it or may do so; " +
+				"if that node serves too, the two have different data, which cannot be merged; stop it for good, and add --yes"),
+		}
+	}
+
+	found, err := standby.Lift(vfs.OS(), dir)
+	switch {
+	case err != nil:
+		return server.Classify(err)
+	case found:
+		fmt.Fprintln(out, "the node can serve again; repeat this on the other nodes, start them, and remove the node that had replaced them")
+	default:
+		fmt.Fprintln(out, "the node has no fence and no seal; nothing was changed")
+	}
+	return nil
+}
+
+// standbyText describes a standby in one line.
+func standbyText(s *api.Standby) string {
+	text := fmt.Sprintf("standby %s is %s", s.Name, s.State)
+	if s.Behind >= 0 {
+		text += fmt.Sprintf(", %.1f s behind", float64(s.Behind)/1000)
+	}
+	if s.Waiting != "" {
+		text += ": " + s.Waiting
+	}
+	if s.Switch != "" {
+		text += "; the cluster is switching to it (" + s.Switch + ")"
+	}
+	return cell(strings.Join(append([]string{text}, s.Warnings...), "; "))
+}
+
+// warnOfSilentStandby names a standby that could not be asked for a copy of unreadable messages.
+func (a *app) warnOfSilentStandby(c *client) {
+	var cluster api.Cluster
+	_ = c.Do(api.GetCluster.Call(none), &cluster) // the losses are listed regardless
+	for _, s := range cluster.Standbys {
+		if s.State == string(kernel.StandbyUnreachable) {
+			a.say("Standby %s did not answer, and may have an intact copy.", cell(s.Name))
+		}
+	}
+}

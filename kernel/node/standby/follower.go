@@ -1,0 +1,261 @@
+package standby
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+)
+
+const (
+	// cutInterval is the least time between two requests for a cut.
+	cutInterval = 200 * time.Millisecond
+	// pollInterval is how often the standby checks its logs, and looks for a request of the operator.
+	pollInterval = 50 * time.Millisecond
+	// maxPending limits the cuts that wait for the logs. Beyond it, every second one is dropped.
+	maxPending = 512
+	// stallTime is how long the cut must have stood still before the status says why.
+	stallTime = 2 * time.Second
+)
+
+// pendingCut is a cut that the logs may not have reached.
+type pendingCut struct {
+	*cluster.Cut
+	askedAt time.Time // on this machine's monotonic clock; the cut is of a later moment
+}
+
+// progress is what a follower has reached. It is a value.
+type progress struct {
+	wholeState
+	askedAt  time.Time // of the cut; zero if it is from before the replicas were opened
+	mustSave bool      // the cut cannot advance until the state is saved
+	waiting  string    // why the last attempt has not advanced the cut
+}
+
+// following reports whether the open replicas are whole.
+func (p progress) following() bool { return p.cut != nil && !p.saved }
+
+// follower advances the cut of a standby while its replicas are open. It is safe for concurrent use.
+type follower struct {
+	dir    directory
+	limits raftgroup.ApplyLimits
+	node   *node.Node // set before run
+
+	mu       sync.Mutex
+	state    progress
+	received []pendingCut // not yet taken by advance
+	failure  error        // of the last request for a cut
+
+	pending []pendingCut // oldest first; only advance uses it
+}
+
+// load reads the stored state, and sets the limits for it.
+func (f *follower) load() error {
+	whole, err := f.dir.whole()
+	if err != nil {
+		return err
+	}
+	state := progress{wholeState: whole}
+	f.setProgress(state)
+
+	if !state.following() {
+		f.limits.SetPaused(false)
+		return nil
+	}
+	if !f.limits.Protect(whole.cut.Positions) {
+		return fmt.Errorf("a replica is ahead of %s; delete that file, so that the standby takes a new cut", f.dir.file(cutFileName))
+	}
+	f.limits.Advance(whole.cut.Positions)
+	return f.dir.dropSaved()
+}
+
+func (f *follower) progress() progress {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.state
+}
+
+func (f *follower) setProgress(p progress) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state = p
+}
+
+// run follows the cluster until ctx ends.
+func (f *follower) run(ctx context.Context) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	asking.Go(func() { f.requestCuts(ctx) })
+
+	for kernel.Sleep(ctx, pollInterval) {
+		f.setProgress(f.advance(f.progress()))
+	}
+}
+
+func (f *follower) requestCuts(ctx context.Context) {
+	for ctx.Err() == nil {
+		asked := time.Now()
+		cut, err := f.node.Cluster.RequestCut(ctx)
+
+		f.mu.Lock()
+		f.failure = err
+		if err == nil && len(f.received) < maxPending {
+			f.received = append(f.received, pendingCut{cut, asked})
+		}
+		f.mu.Unlock()
+
+		kernel.Sleep(ctx, cutInterval-time.Since(asked))
+	}
+}
+
+// takeReceived adds the new cuts to the pending ones, and returns the error of the last request.
+func (f *follower) takeReceived() error {
+	if len(f.pending) > maxPending {
+		kept := f.pending[:0]
+		for i := 0; i < len(f.pending); i += 2 {
+			kept = append(kept, f.pending[i])
+		}
+		f.pending = kept
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.pending = append(f.pending, f.received...)
+	f.received = nil
+	return f.failure
+}
+
+// advance stores the newest cut that the replicas have reached, if there is one, and returns the new progress.
+func (f *follower) advance(p progress) progress {
+	failure := f.takeReceived()
+	p.waiting = ""
+	if len(f.pending) > 0 {
+		newest := f.pending[len(f.pending)-1].Cut
+		if p.following() {
+			p = f.adopt(p)
+			p.mustSave = !f.hasReplicasOf(newest)
+		} else {
+			p = f.finishCopy(p, newest)
+		}
+	}
+
+	p.mustSave = p.following() && (p.mustSave || f.limits.Refused())
+	if failure != nil {
+		p.waiting = failure.Error()
+	}
+	return p
+}
+
+// finishCopy tries to make copying replicas whole. They apply entries as they arrive, so at any time some are beyond
+// each cut that the others have reached. Once they lack no file and are close to the cluster, they therefore pause until
+// their logs have reached a later cut.
+func (f *follower) finishCopy(p progress, newest *cluster.Cut) progress {
+	p.waiting = f.lacks(newest)
+	isClose := !slices.ContainsFunc(f.pending[0].Positions, func(at raftgroup.Position) bool {
+		log := f.log(at.Group)
+		return log != nil && log.Epoch() == at.Epoch && log.LastIndex() < at.Index
+	})
+	if p.waiting == "" && !isClose {
+		p.waiting = "it is copying checkpoints and logs"
+	}
+
+	f.limits.SetPaused(p.waiting == "")
+	if p.waiting != "" {
+		return p
+	}
+	return f.adopt(p)
+}
+
+// adopt makes the newest cut that the logs have reached the standby's state.
+func (f *follower) adopt(p progress) progress {
+	i := len(f.pending) - 1
+	for ; i >= 0; i-- {
+		group, lags := f.firstLagging(f.pending[i].Cut)
+		if !lags {
+			break
+		}
+		p.waiting = fmt.Sprintf("it waits for the log of %s", kernel.Location{Group: group})
+	}
+	if i < 0 || !f.limits.Protect(f.pending[i].Positions) {
+		return p
+	}
+
+	// Until now a checkpoint could arrive, so a copy is checked again.
+	next, wasCopying := f.pending[i], !p.following()
+	if _, lags := f.firstLagging(next.Cut); lags || (wasCopying && f.lacks(next.Cut) != "") {
+		return p
+	}
+
+	if err := f.dir.write(cutFileName, cutFile{Raft: f.node.ID(), Cut: next.Cut}); err != nil {
+		// The file may exist although the write has failed, and a copy must not go on beside it.
+		if wasCopying && f.dir.remove(cutFileName) != nil {
+			f.node.Fail(err)
+		}
+		p.waiting = fmt.Sprintf("it cannot store its position: %v", err)
+		return p
+	}
+	f.limits.Advance(next.Positions)
+	f.pending = slices.Delete(f.pending, 0, i+1)
+
+	if wasCopying {
+		if err := f.dir.dropSaved(); err != nil {
+			f.node.Fail(fmt.Errorf("delete the saved state: %w", err))
+		}
+	}
+	return progress{wholeState: wholeState{cut: next.Cut}, askedAt: next.askedAt, waiting: p.waiting}
+}
+
+// log returns the Raft group of an open replica, or nil.
+func (f *follower) log(group uint32) *raftgroup.Group {
+	if group == metasvc.CatalogGroup {
+		return f.node.Catalog.Raft()
+	}
+	if replica, ok := f.node.Replica(group); ok {
+		return replica.Raft()
+	}
+	return nil
+}
+
+// firstLagging returns a group whose log lacks its position in a cut, if there is one.
+func (f *follower) firstLagging(cut *cluster.Cut) (group uint32, found bool) {
+	for _, at := range cut.Positions {
+		if log := f.log(at.Group); log == nil || !log.Has(at) {
+			return at.Group, true
+		}
+	}
+	return 0, false
+}
+
+// hasReplicasOf reports whether each group of a cut has an open replica of the right epoch.
+func (f *follower) hasReplicasOf(cut *cluster.Cut) bool {
+	return !slices.ContainsFunc(cut.Positions, func(at raftgroup.Position) bool {
+		log := f.log(at.Group)
+		return log == nil || log.Epoch() != at.Epoch
+	})
+}
+
+// lacks says what the replicas need, other than log entries, to be whole at a cut. It returns "" if that is nothing.
+func (f *follower) lacks(cut *cluster.Cut) string {
+	replicas := f.node.Replicas()
+	if !f.hasReplicasOf(cut) || len(replicas)+1 != len(cut.Positions) {
+		return "it is creating or deleting replicas"
+	}
+
+	var missing int64
+	complete := true
+	for _, r := range replicas {
+		complete = complete && r.Store.FullyReplicated()
+		missing += r.Store.MissingBytes()
+	}
+	if !complete {
+		return fmt.Sprintf("it has yet to fetch %d MiB of segments", missing>>20)
+	}
+	return ""
+}
