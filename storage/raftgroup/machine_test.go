@@ -154,6 +154,9 @@ type nodeOptions struct {
 	wire      func(raft.Transport) raft.Transport // optional transport wrapper in a cluster
 	applying  func(id string, entries []Entry)    // optional; called before each Apply
 
+	sealHolds func(token string) bool
+	limits    *ApplyLimits
+
 	callTimeout time.Duration // of a cluster's network; default 500 ms
 }
 
@@ -195,15 +198,17 @@ func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) 
 		Checkpoints: n.store,
 		Machine: observedFSM{n.machine,
 			id, o.applying},
-		Restored:  meta.Index,
-		Bootstrap: o.servers,
-		Transport: o.transport,
-		KeepBytes: o.keep,
-		KeepPeers: o.keep,
-		Timing:    o.timing,
-		Recovered: o.recovered,
-		Logger:    zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
-		Watch:     func(l Leadership) { n.watch <- l },
+		Restored:    meta.Index,
+		Bootstrap:   o.servers,
+		Transport:   o.transport,
+		KeepBytes:   o.keep,
+		KeepPeers:   o.keep,
+		Timing:      o.timing,
+		Recovered:   o.recovered,
+		SealHolds:   o.sealHolds,
+		ApplyLimits: o.limits,
+		Logger:      zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
+		Watch:       func(l Leadership) { n.watch <- l },
 	})
 
 	if err != nil {

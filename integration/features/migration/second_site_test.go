@@ -4,19 +4,17 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
-// sites follows docs/guides/second-site.md. The primary site has the topic "orders", of which the group
+// sites follows the part on backups of docs/guides/second-site.md. The primary site has the topic "orders", of which the group
 // "billing" has read 60 records, and the queue "jobs", of whose ten jobs six are acknowledged.
 type sites struct {
 	t       *testing.T
@@ -54,8 +52,8 @@ func startPrimarySite(t *testing.T) *sites {
 
 var guideCommand = regexp.MustCompile(`(?m)^    trivium (.+)$`)
 
-// follow runs the commands of a section of the guide. standby is empty before that site runs.
-func (s *sites) follow(heading string, standby harness.Addresses) {
+// follow runs the commands of a section of the guide.
+func (s *sites) follow(heading string) {
 	s.t.Helper()
 	_, section, _ := strings.Cut(s.guide, "\n### "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
@@ -66,8 +64,6 @@ func (s *sites) follow(heading string, standby harness.Addresses) {
 
 	names := strings.NewReplacer(
 		"primary:15672", s.primary.HTTP,
-		"primary:9092", s.primary.Kafka,
-		"standby:15672", standby.HTTP,
 		"/srv/", s.dir+"/",
 	)
 
@@ -81,17 +77,17 @@ func (s *sites) follow(heading string, standby harness.Addresses) {
 }
 
 // wantState checks the number of records in "orders", the offset of "billing" and the number of ready jobs.
-func (s *sites) wantState(standby *side, orders int64, offset string, jobs int) {
+func (s *sites) wantState(restored *side, orders int64, offset string, jobs int) {
 	s.t.Helper()
-	if got := standby.bounds("orders")[0]; got != [2]int64{0, orders} {
+	if got := restored.bounds("orders")[0]; got != [2]int64{0, orders} {
 		s.t.Errorf("offsets of orders at the second site = %v, want 0 to %d", got, orders)
 	}
-	wait.Equal(s.t, "the offset of the group", offset, func() string { return standby.committed("billing", "orders") })
-	_, ch := standby.at.DialAMQP(s.t)
-	wait.Equal(s.t, "the jobs at the second site", jobs, func() int { return standby.depth(ch, "jobs") })
+	wait.Equal(s.t, "the offset of the group", offset, func() string { return restored.committed("billing", "orders") })
+	_, ch := restored.at.DialAMQP(s.t)
+	wait.Equal(s.t, "the jobs at the second site", jobs, func() int { return restored.depth(ch, "jobs") })
 
 	next := records("orders", 1, 1)
-	standby.produce(next)
+	restored.produce(next)
 	if next[0].Offset != orders {
 		s.t.Errorf("offset of the next record = %d, want %d", next[0].Offset, orders)
 	}
@@ -99,40 +95,13 @@ func (s *sites) wantState(standby *side, orders int64, offset string, jobs int) 
 
 func TestSecondSiteFromBackupLosesWhatCameLater(t *testing.T) {
 	s := startPrimarySite(t)
-	s.follow("Make backups", harness.Addresses{})
+	s.follow("Make backups")
 	s.source.produce(records("orders", 1, 50))
 	s.source.commit("billing", "orders", 120)
 
 	s.primary.Kill()
-	s.follow("Restore at the second site", harness.Addresses{})
-	standby := connect(t, harness.StartAlone(t, "--data", filepath.Join(s.dir, "trivium")).Addresses)
+	s.follow("Restore at the second site")
+	restored := connect(t, harness.StartAlone(t, "--data", filepath.Join(s.dir, "trivium")).Addresses)
 
-	s.wantState(standby, 100, "60 (at 60)", 4)
-}
-
-func TestStandbySiteKeepsOffsetsAndRepeatsJobs(t *testing.T) {
-	s := startPrimarySite(t)
-	standby := connect(t, harness.StartAlone(t).Addresses)
-
-	s.follow("Start the copy", standby.at)
-	s.source.produce(records("orders", 1, 50))
-	s.source.commit("billing", "orders", 120)
-	s.source.create("later", 1)
-	s.source.produce(records("later", 1, 5))
-	s.follow("Keep it current", standby.at)
-
-	expectSame(s.source, standby, "orders", "later")
-	wait.Equal(t, "the copied offset", "120 (at 120)", func() string { return standby.committed("billing", "orders") })
-	want := s.source.dump("orders")
-	if err := standby.dial().ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr(); err == nil {
-		t.Error("the standby has accepted a record before the failover")
-	}
-
-	s.primary.Kill()
-	s.follow("Fail over", standby.at)
-
-	if got := standby.dump("orders"); !slices.Equal(got, want) {
-		t.Errorf("records at the second site = %q, want %q", got, want)
-	}
-	s.wantState(standby, 150, "120 (at 120)", 10)
+	s.wantState(restored, 100, "60 (at 60)", 4)
 }

@@ -18,6 +18,7 @@ const (
 	memoryAlarm
 	loginService
 	network
+	standby
 )
 
 // event is something that happens to a site. When happen returns, all nodes run and the cause is gone.
@@ -40,6 +41,7 @@ var events = []event{
 	{name: "cut", nodes: 3, needs: network, happen: cutOffFirstNode},
 	{name: "lost-majority", nodes: 3, happen: func(s *site) { killForOutage(s, s.nodes[1:]) }},
 	{name: "power-cut", nodes: 3, happen: cutPower},
+	{name: "planned-switch", nodes: 1, needs: standby, happen: func(s *site) { s.switchToStandby() }},
 }
 
 func restartInTurn(s *site) {

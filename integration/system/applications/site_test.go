@@ -26,6 +26,7 @@ type site struct {
 
 	raiseAlarm       func() (end func()) // raises the alarm that the event needs
 	waitHealthy      func()              // waits until another node may be stopped
+	switchToStandby  func()              // promotes the standby, and gives it the addresses of the first node
 	loginServiceDown atomic.Bool
 }
 
@@ -38,6 +39,8 @@ type node struct {
 func startSite(t *testing.T, e event) *site {
 	s := &site{t: t, user: harness.ClusterUser}
 	switch {
+	case e.needs == standby && onPeer():
+		t.Skip("the peer has no standby")
 	case *rabbitMQ != "":
 		s.startRabbitMQ(e)
 	case *kafka != "":

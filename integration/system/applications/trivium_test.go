@@ -15,7 +15,7 @@ import (
 
 func (s *site) startTrivium(e event) {
 	t := s.t
-	config := harness.ClusterConfig{Nodes: e.nodes, Network: e.needs == network}
+	config := harness.ClusterConfig{Nodes: e.nodes, Network: e.needs == network, Growing: e.needs == standby}
 	var fill func(*testing.T, *harness.Node) (free func())
 	switch e.needs {
 	case diskAlarm:
@@ -37,6 +37,7 @@ func (s *site) startTrivium(e event) {
 	s.maxQoS = 2
 	s.waitHealthy = func() { harness.Must(t, c.WaitHealthy(recoveryTimeout)) }
 
+	s.switchToStandby = func() { switchToStandby(t, c) }
 	s.raiseAlarm = func() func() {
 		n := c.Nodes[0]
 		free := fill(t, n)
@@ -49,6 +50,25 @@ func (s *site) startTrivium(e event) {
 			free()
 		}
 	}
+}
+
+// switchToStandby makes a planned switch from a single node. A restart on that node's ports stands for the change of an
+// address.
+func switchToStandby(t *testing.T, c *harness.Cluster) {
+	old, promoted := c.Nodes[0], c.NewStandby()
+	harness.Must(t, promoted.Run())
+	harness.Must(t, old.WaitStandby(recoveryTimeout))
+
+	old.ExpectExit()
+	if out, code := harness.Command(t, recoveryTimeout, "promote", "--data", promoted.Dir); code != 0 {
+		t.Fatalf("promote = %d, want 0:\n%s", code, out)
+	}
+	<-old.Ended()
+
+	_, err := promoted.Stop()
+	harness.Must(t, err)
+	promoted.Addresses = old.Addresses
+	harness.Must(t, promoted.Run())
 }
 
 // wantNoDeliveryLimitReached finds discarded jobs that do not count as missing, because an application has printed them.

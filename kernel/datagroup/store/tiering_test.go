@@ -506,6 +506,22 @@ func TestNewClusterIDCopiesTheObjectsOfTheFormerOne(t *testing.T) {
 	}
 }
 
+func TestReadOnlyNodeReadsTheFormerFolderAndCopiesNothing(t *testing.T) {
+	slow.Skip(t)
+	x := newTiered(t, 0)
+
+	_, id := x.evictedQueue()
+	x.config.Cluster = "d"
+	x.config.Former = []string{"c"}
+	x.config.ReadOnly = true
+	x.restart()
+
+	consumeAll(t, x.g, id, 3*segmentRecords)
+	if keys := x.store.Keys("d/"); len(keys) > 0 {
+		t.Errorf("the node has written the objects %v, want none", keys)
+	}
+}
+
 func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 	slow.Skip(t)
 	x := newTiered(t, 0)

@@ -56,6 +56,16 @@ groups:
           summary: "Cluster {{ $labels.job }} keeps electing leaders"
           description: Check the network and the disk latency of the nodes.
 
+      # The standby exports these too, so the alert also fires if the first site is lost.
+      - alert: TriviumStandbyBehind
+        expr: max by (job, standby) (trivium_standby_lag_seconds) > 10 or min by (job, standby) (trivium_standby_following) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Standby {{ $labels.standby }} of cluster {{ $labels.job }} is behind"
+          description: A disaster would lose more than the last moments. Run trivium status for the cause.
+
   - name: trivium-resources
     rules:
       - alert: TriviumDiskFilling

@@ -188,3 +188,17 @@ tests:
             exp_annotations:
               summary: Kafka group billing is over 15 minutes behind on events
               description: Retention may delete records before the group reads them. Check its consumers.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_standby_lag_seconds{job="trivium",instance="n1",standby="9"}', values: 0+60x10}
+      - {series: 'trivium_standby_following{job="trivium",instance="n1",standby="9"}', values: 1x10}
+    alert_rule_test:
+      - {alertname: TriviumStandbyBehind, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumStandbyBehind
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: trivium, standby: "9", severity: warning}
+            exp_annotations:
+              summary: Standby 9 of cluster trivium is behind
+              description: A disaster would lose more than the last moments. Run trivium status for the cause.

@@ -115,3 +115,26 @@ func TestSlowOrBrieflyDisconnectedReceiverKeepsItsCheckpoint(t *testing.T) {
 	s.pass(time.Minute)
 	s.wantKept("a minute after the last progress")
 }
+
+func TestStandbyDelaysCompactionForTenMinutesInAnHourAndKeepsItsFiles(t *testing.T) {
+	const standby = "9-standby"
+	s := newSender(t)
+	s.begin(standby, 10)(true)
+
+	var delayed time.Duration
+	for fetched := range uint64(3 * 3600) {
+		if s.Any() {
+			delayed += time.Second
+		}
+		s.reports[standby] = raftgroup.Progress{Fetched: fetched}
+		s.pass(time.Second)
+	}
+	if delayed != 3*standbyDelay || len(s.pinned) != 1 {
+		t.Errorf("after three hours: delay = %v and kept checkpoints = %v, want %v and one", delayed, s.pinned, 3*standbyDelay)
+	}
+
+	s.begin("voter", 20)(true)
+	s.SetLowDisk(true)
+	s.pass(time.Second)
+	s.wantKept("on a low disk", 20)
+}

@@ -97,6 +97,21 @@ function Progress({ nodes }) {
   return rows.length > 0 && html`<${Card} title="In progress"><${Table} columns=${columns} rows=${rows} /><//>`;
 }
 
+/** The node that keeps a copy of the cluster, if there is one. */
+function Standby({ standbys }) {
+  const isCurrent = (s) => s.state === "following" && s.behind_ms < 10000;
+  const lag = (s) => (s.behind_ms < 0 ? html`<${Muted}>Unknown<//>` : `${(s.behind_ms / 1000).toFixed(1)} s`);
+  const notes = (s) => [s.switch && `switch: ${s.switch}`, s.waiting, ...(s.warnings ?? [])].filter(Boolean);
+  const columns = [
+    { title: "Node", cell: (s) => html`<span class="name">${s.name}</span>` },
+    { title: "State", cell: (s) => html`<${Badge} tone=${isCurrent(s) ? "good" : "warn"}>${s.state}<//>` },
+    { title: "Behind", cell: lag },
+    { title: "Cluster address", cell: (s) => s.address },
+    { title: "Notes", cell: (s) => notes(s).join("; ") || html`<${Muted}>None<//>` },
+  ];
+  return standbys && html`<${Card} title="Standby"><${Table} columns=${columns} rows=${standbys} /><//>`;
+}
+
 function Members({ cluster }) {
   const state = (n) => html`
     <span class="badges">
@@ -149,6 +164,7 @@ function Members({ cluster }) {
   return html`
     <${Card} title="Members" note="As seen by node ${cluster.node}."><${Table} columns=${nodes} rows=${cluster.nodes} /><//>
     <${Balance} cluster=${cluster} />
+    <${Standby} standbys=${cluster.standbys} />
     <${Progress} nodes=${cluster.nodes} />
     <${Card} title="Raft groups"><${Table} columns=${groups} rows=${cluster.groups} /><//>`;
 }
