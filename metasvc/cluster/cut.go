@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -199,22 +200,25 @@ func (c *cutter) runSteps(round cutRound) (*clusterpb.Cut, error) {
 		return nil, err
 	}
 
-	at, begun := kernel.Now(), time.Now()
-	_, holdErr := c.step(round, clusterpb.HoldRequest_HOLD)
+	begun := time.Now()
+	start, holdErr := c.step(round, clusterpb.HoldRequest_HOLD)
 	held := time.Since(begun)
-	positions, err := c.step(round, clusterpb.HoldRequest_RELEASE)
+	cut, err := c.step(round, clusterpb.HoldRequest_RELEASE)
 	c.nextAt = time.Now().Add(min(restFactor*held, maxRest))
 
-	slices.SortFunc(positions, func(a, b *clusterpb.Position) int { return cmp.Compare(a.Group, b.Group) })
-	return &clusterpb.Cut{Time: at.UnixMilli(), Positions: positions}, cmp.Or(holdErr, err)
+	slices.SortFunc(cut.Positions, func(a, b *clusterpb.Position) int { return cmp.Compare(a.Group, b.Group) })
+	cut.Time = start.Time
+	return cut, cmp.Or(holdErr, err)
 }
 
-// step sends a step to all leaders, and waits for their answers.
-func (c *cutter) step(round cutRound, step clusterpb.HoldRequest_Step) (positions []*clusterpb.Position, err error) {
+// step sends a step to all leaders, and returns their positions and the earliest of their times. A clock that is ahead
+// thus does not make the cut look newer than it is.
+func (c *cutter) step(round cutRound, step clusterpb.HoldRequest_Step) (*clusterpb.Cut, error) {
 	ctx, cancel := context.WithCancel(c.mgr.ctx) // an expired deadline would close the shared connection
 	defer cancel()
 	defer time.AfterFunc(maxHold, cancel).Stop()
 
+	all := &clusterpb.Cut{Time: math.MaxInt64}
 	var mu sync.Mutex
 	var calls errgroup.Group
 	for leader, groups := range round.led {
@@ -222,12 +226,12 @@ func (c *cutter) step(round cutRound, step clusterpb.HoldRequest_Step) (position
 			part, err := c.ask(ctx, leader, &clusterpb.HoldRequest{Step: step, Round: round.id, Groups: groups, Reached: round.reached})
 			mu.Lock()
 			defer mu.Unlock()
-			positions = append(positions, part.GetPositions()...)
+			all.Positions = append(all.Positions, part.GetPositions()...)
+			all.Time = min(all.Time, part.GetTime())
 			return err
 		})
 	}
-	err = calls.Wait()
-	return positions, err
+	return all, calls.Wait()
 }
 
 func (c *cutter) ask(ctx context.Context, leader string, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
@@ -265,6 +269,7 @@ func (c *cutter) serve(req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
 		c.round = req.Round
 	}
 
+	part := &clusterpb.Cut{Time: kernel.Now().UnixMilli()}
 	for _, id := range req.Groups {
 		r := c.mgr.replicas.Load().group(id)
 		if r == nil || !r.Raft.Leadership().Leader {
@@ -280,7 +285,7 @@ func (c *cutter) serve(req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
 		}
 		c.holds = append(c.holds, hold)
 	}
-	return new(clusterpb.Cut), nil
+	return part, nil
 }
 
 // release ends all holds. The caller holds mu.

@@ -5,7 +5,10 @@ import (
 	"sync"
 )
 
-var errProtected = errors.New("raftgroup: the standby installs no checkpoint until it has saved its state")
+var (
+	errProtected = errors.New("raftgroup: the standby installs no checkpoint until it has saved its state")
+	errDiverged  = errors.New("raftgroup: the leader lacks entries that the standby has applied; the standby keeps them")
+)
 
 // ApplyLimits keeps the replicas of a standby from doing what a promotion could not undo. An entry that is only in
 // the log can be dropped, but one that was applied may have reached a checkpoint. There are three modes:
@@ -27,6 +30,7 @@ type ApplyLimits struct {
 type applyLimit struct {
 	index      uint64 // the replica may have applied the entries up to it, and no later one
 	installing bool
+	diverged   bool // see ApplyLimits.Diverged
 }
 
 // of returns the state of a replica, and creates it if necessary. The caller holds mu.
@@ -81,6 +85,43 @@ func (a *ApplyLimits) Refused() bool {
 	return a.refused
 }
 
+// Diverged reports whether a leader has tried to replace committed entries. That happens if the disk of a single node was
+// rolled back, and its log has grown again before the standby could notice.
+func (a *ApplyLimits) Diverged() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, limit := range a.groups {
+		if limit.diverged {
+			return true
+		}
+	}
+	return false
+}
+
+// checkOverwrite returns an error if a replica must keep its entry at index. a may be nil.
+func (a *ApplyLimits) checkOverwrite(group uint32, index uint64) error {
+	if a == nil {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if limit := a.of(group); index <= limit.index && a.protected {
+		limit.diverged = true
+		return errDiverged
+	}
+	return nil
+}
+
+// DeleteRange implements raft.LogStore. The library calls it for entries that conflict with the leader's, and after it
+// has installed a checkpoint.
+func (s retryingStore) DeleteRange(from, to uint64) error {
+	if err := s.group.cfg.ApplyLimits.checkOverwrite(s.ID(), from); err != nil {
+		return err
+	}
+	return s.store.DeleteRange(from, to)
+}
+
 // limitCommit lowers a leader's commit index to what a replica may apply.
 func (a *ApplyLimits) limitCommit(group uint32, commit uint64) uint64 {
 	a.mu.Lock()
@@ -106,6 +147,7 @@ func (a *ApplyLimits) beginInstall(group uint32) error {
 		return errProtected
 	}
 	a.of(group).installing = true
+	a.of(group).diverged = false
 	return nil
 }
 

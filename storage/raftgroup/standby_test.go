@@ -159,6 +159,11 @@ func TestProtectedStandbyStaysAtItsPosition(t *testing.T) {
 	limits.Advance(second)
 	wait.Equal(t, "the applied index", second[0].Index, standby.group.AppliedIndex)
 
+	conflict := retryingStore{standby.group.store, standby.group}.DeleteRange(second[0].Index, standby.group.LastIndex())
+	if !errors.Is(conflict, errDiverged) || !limits.Diverged() {
+		t.Errorf("deletion of an applied entry = %v and Diverged = %v, want a refusal and true", conflict, limits.Diverged())
+	}
+
 	c.net.Isolate(standbyID)
 	leader.propose(t, "c", 100, 10)
 	newest := leader.checkpoint(t)

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -71,6 +72,8 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	queries = append(queries,
 		regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")),
 			-1)...)
+	// This node has no standby. The tests of the standby check its metrics.
+	queries = slices.DeleteFunc(queries, func(query string) bool { return strings.HasPrefix(query, "trivium_standby_") })
 	var failure error
 	defer func() {
 		if failure != nil {

@@ -146,7 +146,7 @@ func (f *follower) advance(p progress) progress {
 		}
 	}
 
-	p.mustSave = p.following() && (p.mustSave || f.limits.Refused())
+	p.mustSave = p.following() && (p.mustSave || f.limits.Refused()) && !f.limits.Diverged()
 	if failure != nil {
 		p.waiting = failure.Error()
 	}

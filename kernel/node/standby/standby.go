@@ -190,7 +190,7 @@ func (s *Standby) awaitWork(ctx context.Context, f *follower) (*requestFile, err
 		p := f.progress()
 		if p.following() && !wasFollowing {
 			wasFollowing = true
-			s.cfg.Node.Logger.Info().Time("reached", p.cut.Time).Msg("the standby has a whole copy")
+			s.cfg.Node.Logger.Info().Str("reached", formatTime(p.cut.Time)).Msg("the standby has a whole copy")
 		}
 		if p.mustSave && time.Now().After(s.saveAt) && s.noteSave(s.dir.checkRoomToSave()) {
 			return nil, nil
@@ -273,6 +273,10 @@ func (s *Standby) findWarnings(f *follower) (list []string) {
 	n := f.node
 	if s.saveFailure != nil && f.progress().mustSave {
 		list = append(list, fmt.Sprintf("it must save its state before it catches up, and cannot: %v", s.saveFailure))
+	}
+	if f.limits.Diverged() {
+		list = append(list, "the cluster lacks confirmed data that the standby has, as after the rollback of a disk; "+
+			"save that data with a drill, and then start the standby with an empty directory")
 	}
 	if n.Alarms.Load().LowDisk.On {
 		list = append(list, "it is low on disk space")

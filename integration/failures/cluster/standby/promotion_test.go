@@ -83,6 +83,7 @@ func TestStandbyServesNoClientsAndCountsForNothing(t *testing.T) {
 	s.standby.API().Expect(t, http.StatusServiceUnavailable, "GET", "/health/ready", nil)
 	s.standby.Metric(t, "trivium_standby_lag_seconds")
 	s.first.Metric(t, "trivium_standby_lag_seconds")
+	s.first.Metric(t, "trivium_standby_following")
 	harness.ExpectOutput(t, 0, []string{"cluster", "status", "--url", "http://" + s.first.HTTP}, "standby 4 is following")
 	if brokers, err := kadm.NewClient(s.first.DialKafka(t)).ListBrokers(t.Context()); err != nil || len(brokers) != 1 {
 		t.Errorf("Kafka brokers = %v, %v; want one", brokers, err)
@@ -237,15 +238,20 @@ func TestFullDiskAtEitherSiteOnlyDelays(t *testing.T) {
 	fill(t, s.first.Addresses, "old", 40, large, nil)
 	s.catchUp()
 
+	fillVolume := func(n *harness.Node, filler string) {
+		harness.Must(t, n.Pause()) // the free space must not change meanwhile
+		harness.FillVolume(t, filler, 0)
+		harness.Must(t, n.Continue())
+	}
 	filler := filepath.Join(volumes[1], "filler")
-	harness.FillVolume(t, filler, 0)
+	fillVolume(s.standby, filler)
 	fill(t, s.first.Addresses, "jobs", 200, large, nil)
 	wait.Contains(s.patient, "the status", "low on disk space", s.status)
 	harness.Must(t, os.Remove(filler))
 	s.catchUp()
 
 	filler = filepath.Join(volumes[0], "filler")
-	harness.FillVolume(t, filler, 0)
+	fillVolume(s.first, filler)
 	wait.Equal(s.patient, "the alarm", true, func() bool { return s.first.HasAlarm(t) })
 	wantMessages(t, s.first.Addresses, "old", 40)
 	harness.Must(t, os.Remove(filler))
