@@ -48,7 +48,7 @@ func (h *history) disturb(events int) {
 			h.t.Log("crash of the standby")
 			h.restart(h.standby)
 		case 3:
-			_, err := h.anyNode().Isolate(chain[h.rng.IntN(len(chain))])
+			_, err := h.anyNode().Isolate(movable)
 			h.t.Log("split:", err)
 		}
 		h.awaitSteps(1 + h.rng.Int64N(100))
@@ -79,6 +79,21 @@ func wantNoFindings(t *testing.T, findings []string) {
 	for _, finding := range findings {
 		t.Error(finding)
 	}
+}
+
+func TestDisasterDuringASplit(t *testing.T) {
+	seeds.Each(t, 2, func(t *testing.T, rng *rand.Rand) {
+		h := startHistory(t, rng, harness.ClusterConfig{})
+		if rng.IntN(2) > 0 {
+			h.makeOneGroupLag()
+		}
+		wait.NoError(h.patient, "the split", func() error {
+			_, err := h.first.Isolate(movable)
+			return err
+		})
+		h.awaitSteps(1 + rng.Int64N(200))
+		wantNoFindings(t, h.disaster(0))
+	})
 }
 
 func TestDisasterHistories(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -144,6 +145,47 @@ func TestPlannedSwitchAndBackLoseNothing(t *testing.T) {
 	switchTo(t, back, s.standby)
 
 	wantMessages(t, back.Addresses, "jobs", 20)
+}
+
+func TestClientsWaitDuringASwitchAndContinueAfterItsCancellation(t *testing.T) {
+	s := startSites(t, single)
+	fill(t, s.first.Addresses, "jobs", 0, 0, nil)
+	_, publisher := s.first.DialAMQP(t)
+	harness.Must(t, publisher.Confirm(false))
+	_, declarer := s.first.DialAMQP(t)
+	device := s.first.DialMQTT(t, "device")
+	s.catchUp()
+
+	s.link.Swallow() // the standby of an idle cluster stays current, but gets no seal
+	var command, clients sync.WaitGroup
+	defer command.Wait()
+	defer s.standby.Kill()
+	command.Go(func() { promote(t, s.standby) })
+	wait.Contains(s.patient, "the status", "Publishers wait", s.status)
+	wait.Above(s.patient, "the lag in milliseconds", 3000, func() int64 { return s.first.Standby().Behind })
+
+	outcomes := make(chan error, 3)
+	clients.Go(func() { outcomes <- publish(publisher, "jobs", message(0, 0)) })
+	clients.Go(func() {
+		_, err := declarer.QueueDeclare("new", true, false, false, false, nil)
+		outcomes <- err
+	})
+	clients.Go(func() {
+		token := device.Publish("lamp", 1, true, "on")
+		token.Wait()
+		outcomes <- token.Error()
+	})
+	wait.Above(s.patient, "the lag in milliseconds", 8000, func() int64 { return s.first.Standby().Behind })
+	if len(outcomes) > 0 {
+		t.Fatalf("a client got the answer %v during the switch, want it to wait", <-outcomes)
+	}
+
+	mustPromote(t, s.first, "--cancel")
+	for range cap(outcomes) {
+		harness.Must(t, harness.Receive(t, outcomes))
+	}
+	clients.Wait()
+	wantMessages(t, s.first.Addresses, "jobs", 1)
 }
 
 func TestEmptiedOldNodeDoesNotJoinThePromotedOne(t *testing.T) {
@@ -305,7 +347,7 @@ func TestDrillOnlyReadsTheBucketAndPromoteNamesMissingObjects(t *testing.T) {
 	wantRefusedStart(t, s.NewStandby("--object-store-prefix", "other"), "needs the same object_store.bucket")
 	harness.Must(t, s.standby.Run())
 	s.catchUp()
-	wait.AtLeast(s.patient, "evicted segments", 2, func() float64 { return s.standby.MetricOrZero(t, "trivium_tier_evicted_segments_total") })
+	wait.Contains(s.patient, "the standby's metrics", `trivium_tier_local_bytes{data_group="1"} 0`, func() string { return s.standby.Metrics(t) })
 
 	dir := t.TempDir()
 	mustPromote(t, s.standby, "--drill", dir)

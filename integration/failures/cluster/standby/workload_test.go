@@ -22,12 +22,13 @@ import (
 
 const (
 	oldMessages = 600
-	busyGroup   = 2 // receives the dead letters and the moved messages, and lags behind a narrow link
+	busyGroup   = 2        // receives the dead letters and the moved messages, and lags behind a narrow link
+	movable     = "chain4" // a queue that a split may move
 	pace        = 20 * time.Millisecond
 )
 
-// chain has a queue in each data group. One client publishes rising numbers to them in turn.
-var chain = []string{"chain1", "chain2", "chain3"}
+// chain has a queue in each data group, and the movable one. One client publishes rising numbers to them in turn.
+var chain = []string{"chain1", "chain2", "chain3", movable}
 
 // workload is traffic whose causes and effects are in different data groups. Its clients reconnect until it stops.
 type workload struct {
@@ -44,7 +45,8 @@ type workload struct {
 
 func startWorkload(s *sites) *workload {
 	at := s.first.Addresses
-	for i, queue := range chain {
+	fill(s.t, at, movable, 0, 0, nil)
+	for i, queue := range chain[:len(s.Nodes)] {
 		fill(s.t, at, queue, 0, 0, amqp.Table{"x-data-group": i + 1})
 	}
 	for queue, group := range map[string]int{"dead": busyGroup, "bulk": busyGroup, "credits": busyGroup, "debits": 3} {
