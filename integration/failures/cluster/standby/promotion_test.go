@@ -328,6 +328,31 @@ func TestStandbyFollowsGrowthAndASplit(t *testing.T) {
 	}
 }
 
+func TestStatusNamesALeaderlessGroupAndTheStandbyFollowsItsRecovery(t *testing.T) {
+	s := startSites(t, harness.ClusterConfig{Nodes: 5, DataGroups: 1})
+	fill(t, s.first.Addresses, "jobs", 10, 10, nil)
+	s.catchUp()
+	status, err := s.first.Status()
+	harness.Must(t, err)
+	for _, name := range slices.DeleteFunc(status.Groups[1].Voters, func(name string) bool { return name == "1" })[:2] {
+		id, _ := strconv.Atoi(name)
+		s.Nodes[id-1].Kill()
+	}
+	wait.Contains(s.patient, "what the standby waits for", "data group 1 has no leader", func() string { return s.first.Standby().Waiting })
+
+	wait.Equal(s.patient, "the exit code of force-quorum", 0, func() int {
+		_, code := harness.Command(t, patience, "cluster", "force-quorum", "1", "--accept-loss", "--url", "http://"+s.first.HTTP)
+		return code
+	})
+	s.catchUp()
+	fill(t, s.first.Addresses, "jobs", 10, 10, nil)
+	s.catchUp()
+	s.loseFirstSite()
+	mustPromote(t, s.standby, "--accept-loss")
+
+	wantMessages(t, s.standby.Addresses, "jobs", 20)
+}
+
 func TestDrillOnlyReadsTheBucketAndPromoteNamesMissingObjects(t *testing.T) {
 	s3 := s3server.Start(t)
 	config := single
