@@ -316,7 +316,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", unreachable(from, err)
 	}
 
-	_, err = r.Catalog.Do(ctx, ClearIntendedSize(), catalog.PutNode{Node: catalog.Node{
+	ops := []catalog.Op{catalog.PutNode{Node: catalog.Node{
 		ID:          from.Node,
 		Raft:        from.Raft,
 		Incarnation: from.Incarnation,
@@ -325,7 +325,11 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		Version:     req.Version,
 		Supports:    supported(from),
 		Zone:        req.Zone,
-	}})
+	}}}
+	if !transport.IsStandby(from.Raft) {
+		ops = append(ops, ClearIntendedSize())
+	}
+	_, err = r.Catalog.Do(ctx, ops...)
 	return "", err
 }
 

@@ -57,6 +57,7 @@ type writtenNode struct {
 	Cluster struct {
 		Advertise string
 		Join      []string
+		Standby bool
 	}
 }
 
@@ -164,11 +165,20 @@ func (d *configDir) add(nodes []*plannedNode) error {
 func (d *configDir) assignJoinLists(nodes []*plannedNode) error {
 	if len(d.join) < enoughSeeds {
 		for _, n := range nodes {
+			if !n.Standby {
 			d.join = d.join.with(n.Address(clusterPort))
+}
 		}
 	}
 
 	for _, n := range nodes {
+		if n.Standby {
+			if err := d.assignStandbySeeds(n); err != nil {
+				return err
+			}
+			continue
+		}
+
 		n.Join = d.join
 		if len(d.earlier) == 0 || d.join[0] != n.Address(clusterPort) {
 			continue
@@ -177,6 +187,22 @@ func (d *configDir) assignJoinLists(nodes []*plannedNode) error {
 			return usage("node %s would have no node to join: the only one in %s is at %s too", n.ID, d.path, n.hosts[0])
 		}
 		n.Join = slices.Concat(d.join[1:], d.join[:1])
+	}
+	return nil
+}
+
+// assignStandbySeeds sets the join list of a standby. It includes an earlier standby, which may have been promoted.
+func (d *configDir) assignStandbySeeds(n *plannedNode) error {
+	n.Join = slices.Clone(d.join)
+	for _, other := range d.earlier {
+		if other.Cluster.Standby {
+			n.Join = n.Join.with(other.Cluster.Advertise)
+		}
+	}
+
+	n.Join = slices.DeleteFunc(n.Join, func(seed string) bool { return seed == n.Address(clusterPort) })
+	if len(n.Join) == 0 {
+		return usage("standby %s would have no node to follow; name the nodes of its cluster too", n.ID)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ const (
 )
 
 func configInitCommand() *cobra.Command {
-	var out string
+	var out, standby string
 	cmd := &cobra.Command{
 		Use:   "init --out DIR NODE=HOST[,HOST...]...",
 		Short: "Create a secure configuration for one node or a cluster",
@@ -31,18 +31,24 @@ func configInitCommand() *cobra.Command {
 			"\n" +
 			"The command works offline, and overwrites nothing. To add nodes later, run it with the same DIR.",
 		Example: "  trivium config init --out prod 1=mq1.example.com 2=mq2.example.com 3=mq3.example.com\n" +
-			"  trivium config init --out prod 4=10.0.0.4",
+			"  trivium config init --out prod 4=10.0.0.4\n" +
+"  trivium config init --out prod --standby 9=mq9.example.com",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 || out == "" {
+			if (len(args) == 0 && standby == "") || out == "" {
 				return wrongArguments(cmd)
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if standby != "" {
+				args = append(args, standby)
+			}
 			nodes, err := parsePlannedNodes(args)
 			if err != nil {
 				return err
 			}
+			nodes[len(nodes)-1].Standby = standby != ""
+
 			dir, err := readConfigDir(out)
 			if err != nil {
 				return err
@@ -57,12 +63,14 @@ func configInitCommand() *cobra.Command {
 	}
 
 	cmd.Flags().StringVar(&out, "out", "", "`directory` for the CA, the password and the folders of the nodes")
+	cmd.Flags().StringVar(&standby, "standby", "", "also write the folder of a standby, given as `NODE=HOST`")
 	return cmd
 }
 
 // plannedNode is a node whose folder is to be written. The template of trivium.yaml uses its exported names.
 type plannedNode struct {
 	ID    string
+	Standby bool
 	Join  joinList // set by configDir.add
 	hosts []string // the names in its certificate; it advertises the first
 }
@@ -130,12 +138,14 @@ func printNextCommands(w io.Writer, dir *configDir, added []*plannedNode) {
 
 	var hosts []string
 	for _, n := range dir.earlier {
-		if host, _, err := net.SplitHostPort(n.Cluster.Advertise); err == nil {
+		if host, _, err := net.SplitHostPort(n.Cluster.Advertise); err == nil && !n.Cluster.Standby {
 			hosts = append(hosts, host)
 		}
 	}
 	for _, n := range added {
-		hosts = append(hosts, n.hosts[0])
+		if !n.Standby {
+			hosts = append(hosts, n.hosts[0])
+		}
 		fmt.Fprintf(w, "\nCopy the folder %s to %s, install the package there, and run:\n", cell(dir.folder(n)), n.hosts[0])
 		fmt.Fprintf(w, "  sudo install -o trivium -g trivium -m 600 %s/* %s\n", filepath.Base(dir.folder(n)), packagedDir)
 		fmt.Fprintln(w, "  sudo systemctl enable --now --no-block trivium")

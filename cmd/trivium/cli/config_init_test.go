@@ -84,6 +84,23 @@ func TestConfigInitWritesSecureNodes(t *testing.T) {
 	}
 }
 
+func TestConfigInitKeepsAStandbyOutOfTheJoinLists(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := initConfig(dir, "--standby 9=b"); err == nil {
+		t.Error("a standby without a cluster: got no error, want one")
+	}
+
+	mustInitConfig(t, dir, "1=a --standby 9=b")
+	mustInitConfig(t, dir, "--standby 2=a") // the way back
+
+	for id, seed := range map[string]string{"1": "a:7420", "9": "a:7420", "2": "b:7420"} {
+		c := loadFolder(t, filepath.Join(dir, "node"+id)).Cluster
+		if standby := id != "1"; c.Standby != standby || strings.Join(c.Join, ",") != seed {
+			t.Errorf("node %s: got standby %v and join %v, want %v and %s", id, c.Standby, c.Join, standby, seed)
+		}
+	}
+}
+
 func TestAddedNodeIsNeverFirstInItsJoinList(t *testing.T) {
 	dir := t.TempDir()
 

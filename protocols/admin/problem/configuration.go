@@ -18,6 +18,10 @@ func (s *Service) ofSize(status *kernel.ClusterStatus) []Problem {
 // fewNodes warns of a cluster that has two members, or fewer than both its seeds and its replication factor ask for.
 // intended replaces the number of seeds unless it is 0.
 func fewNodes(status *kernel.ClusterStatus, seeds []string, intended int) []Problem {
+	if standby := status.Standby; standby != nil { // it is neither a member nor a missing one
+		seeds = slices.DeleteFunc(slices.Clone(seeds), func(seed string) bool { return seed == standby.Address })
+	}
+
 	members := len(status.Nodes)
 	wanted := min(cmp.Or(intended, len(seeds)), status.ReplicationFactor)
 	if members == 0 || (members >= wanted && members != 2) {

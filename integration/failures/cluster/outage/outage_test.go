@@ -44,6 +44,9 @@ var states = map[string]func(*testing.T) outage{
 	"node down":   nodeDown,
 	"node frozen": nodeFrozen,
 	"disk full":   diskFull,
+
+	"standby down": standbyDown,
+	"standby slow": standbyBehindNarrowLink,
 }
 
 // smallCluster returns the configuration of three nodes that flush often and keep little.
