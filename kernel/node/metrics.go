@@ -19,8 +19,12 @@ var (
 	descMembers = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
 	descRelayed = newDesc("cluster_relayed_peers",
 		"Nodes that this node calls through a third one, because the direct link has failed.")
-	descStandbyFollowing = newDesc("standby_following", "1 while the standby is reachable and has a whole copy that it advances.", "standby")
-	descStandbyLag       = newDesc("standby_lag_seconds",
+	descStandbyFollowing = newDesc(
+		"standby_following",
+		"1 while the standby is reachable and has a whole copy that it advances.",
+		"standby",
+	)
+	descStandbyLag = newDesc("standby_lag_seconds",
 		"Age of the state that a promotion of the standby would give. It is absent while that is unknown.", "standby")
 	descLeaving = newDesc("cluster_removals", "Nodes that are being removed.")
 	descLoad    = newDesc("cluster_load",

@@ -212,7 +212,7 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 
 	req := &clusterpb.JoinRequest{Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Zone: mgr.cfg.Zone}
 	seeds, _ := mgr.seeds()
-	req.FoundByStandby = len(seeds) == 0 && slices.ContainsFunc(mgr.peerCache.list(), peer.isStandby)
+	req.WithoutSeeds = len(seeds) == 0
 	req.ObjectLocation = mgr.cfg.ObjectLocation
 	if f := mgr.cfg.Former; f != nil {
 		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
@@ -284,7 +284,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", err
 	}
 
-	if req.FoundByStandby && mgr.cfg.Promoted {
+	if req.WithoutSeeds && mgr.cfg.Promoted {
 		return "", errJoinsUnasked(self, from)
 	}
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {

@@ -57,7 +57,7 @@ type writtenNode struct {
 	Cluster struct {
 		Advertise string
 		Join      []string
-		Standby bool
+		Standby   bool
 	}
 }
 
@@ -166,8 +166,8 @@ func (d *configDir) assignJoinLists(nodes []*plannedNode) error {
 	if len(d.join) < enoughSeeds {
 		for _, n := range nodes {
 			if !n.Standby {
-			d.join = d.join.with(n.Address(clusterPort))
-}
+				d.join = d.join.with(n.Address(clusterPort))
+			}
 		}
 	}
 

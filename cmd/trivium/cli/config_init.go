@@ -32,7 +32,7 @@ func configInitCommand() *cobra.Command {
 			"The command works offline, and overwrites nothing. To add nodes later, run it with the same DIR.",
 		Example: "  trivium config init --out prod 1=mq1.example.com 2=mq2.example.com 3=mq3.example.com\n" +
 			"  trivium config init --out prod 4=10.0.0.4\n" +
-"  trivium config init --out prod --standby 9=mq9.example.com",
+			"  trivium config init --out prod --standby 9=mq9.example.com",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if (len(args) == 0 && standby == "") || out == "" {
 				return wrongArguments(cmd)
@@ -69,10 +69,10 @@ func configInitCommand() *cobra.Command {
 
 // plannedNode is a node whose folder is to be written. The template of trivium.yaml uses its exported names.
 type plannedNode struct {
-	ID    string
+	ID      string
 	Standby bool
-	Join  joinList // set by configDir.add
-	hosts []string // the names in its certificate; it advertises the first
+	Join    joinList // set by configDir.add
+	hosts   []string // the names in its certificate; it advertises the first
 }
 
 // Address returns the address at which others reach a port of the node.

@@ -87,7 +87,10 @@ func liftFence(out io.Writer, dir string, yes bool) error {
 	case err != nil:
 		return server.Classify(err)
 	case found:
-		fmt.Fprintln(out, "the node can serve again; repeat this on the other nodes, start them, and remove the node that had replaced them")
+		fmt.Fprintln(
+			out,
+			"the node can serve again; repeat this on the other nodes, start them, and remove the node that had replaced them",
+		)
 	default:
 		fmt.Fprintln(out, "the node has no fence and no seal; nothing was changed")
 	}

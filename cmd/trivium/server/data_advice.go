@@ -27,7 +27,7 @@ func withDataAdvice(err error, dir string) error {
 		condition = "if the missing files cannot be put back"
 	case errors.Is(err, version.ErrDevelopment):
 		condition = "to use this build"
-	case !isRefusal:
+	case !isRefusal, transport.IsStandby(refusal.From): // a standby gives its own advice
 		return err
 	case refusal.Code == transport.CodeCluster:
 		condition = "to keep this node's data, correct cluster.join; to join the other cluster"

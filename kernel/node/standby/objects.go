@@ -25,7 +25,10 @@ const (
 func checkBucket(n *node.Node) error {
 	location, tiered := n.Catalog.State().Value(catalog.ObjectLocationKey)
 	if tiered && string(location) != n.ObjectLocation() {
-		return fmt.Errorf("the cluster keeps segments in %s, but the standby's object_store.bucket and object_store.prefix differ", location)
+		return fmt.Errorf(
+			"the cluster keeps segments in %s, but the standby's object_store.bucket and object_store.prefix differ",
+			location,
+		)
 	}
 	return nil
 }

@@ -74,7 +74,13 @@ func Submit(ctx context.Context, dir string, r Request, changes DrillChanges) (r
 
 	lock, err := d.fs.Lock(d.file(runLockName))
 	if errors.Is(err, vfs.ErrLocked) {
-		return d.ask(ctx, r, runLockName, pickupTime, "the standby does not take the request; see its log, or stop it and repeat the command")
+		return d.ask(
+			ctx,
+			r,
+			runLockName,
+			pickupTime,
+			"the standby does not take the request; see its log, or stop it and repeat the command",
+		)
 	}
 	if err != nil {
 		return "", err

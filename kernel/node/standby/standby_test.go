@@ -264,7 +264,11 @@ func TestSavingAndPromotionSurviveAPowerCutAtEachSync(t *testing.T) {
 			t.Errorf("power cut %d, before the sync of %s: %v", cuts, name, err)
 		}
 	}
-	disk := vfstest.NewFault(s.disk, vfstest.Rule{Op: vfstest.OpSync, Before: cutPower}, vfstest.Rule{Op: vfstest.OpSyncDir, Before: cutPower})
+	disk := vfstest.NewFault(
+		s.disk,
+		vfstest.Rule{Op: vfstest.OpSync, Before: cutPower},
+		vfstest.Rule{Op: vfstest.OpSyncDir, Before: cutPower},
+	)
 
 	d := directory{smallDisk{disk}, "data"}
 	must(t, d.save(s.follower.progress().cut))

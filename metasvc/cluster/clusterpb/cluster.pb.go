@@ -1313,8 +1313,8 @@ type JoinRequest struct {
 	Version        string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	Former         *Former                `protobuf:"bytes,3,opt,name=former,proto3" json:"former,omitempty"` // set by a node that rejoins after data corruption
 	Zone           string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
-	ObjectLocation string                 `protobuf:"bytes,60,opt,name=object_location,json=objectLocation,proto3" json:"object_location,omitempty"`    // of the caller's object store, or empty
-	FoundByStandby bool                   `protobuf:"varint,61,opt,name=found_by_standby,json=foundByStandby,proto3" json:"found_by_standby,omitempty"` // the caller has no seeds, and knows the cluster only because its standby has dialed it
+	ObjectLocation string                 `protobuf:"bytes,60,opt,name=object_location,json=objectLocation,proto3" json:"object_location,omitempty"` // of the caller's object store, or empty
+	WithoutSeeds   bool                   `protobuf:"varint,61,opt,name=without_seeds,json=withoutSeeds,proto3" json:"without_seeds,omitempty"`      // the caller knows the cluster only because a member has dialed it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1384,9 +1384,9 @@ func (x *JoinRequest) GetObjectLocation() string {
 	return ""
 }
 
-func (x *JoinRequest) GetFoundByStandby() bool {
+func (x *JoinRequest) GetWithoutSeeds() bool {
 	if x != nil {
-		return x.FoundByStandby
+		return x.WithoutSeeds
 	}
 	return false
 }
@@ -2339,14 +2339,14 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\"o\n" +
 	"\x0eHeartbeatReply\x12)\n" +
 	"\x04info\x18\x01 \x01(\v2\x15.trivium.cluster.InfoR\x04info\x122\n" +
-	"\arefused\x18\x02 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xc8\x02\n" +
+	"\arefused\x18\x02 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xc3\x02\n" +
 	"\vJoinRequest\x12I\n" +
 	"\tlisteners\x18\x01 \x03(\v2+.trivium.cluster.JoinRequest.ListenersEntryR\tlisteners\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12/\n" +
 	"\x06former\x18\x03 \x01(\v2\x17.trivium.cluster.FormerR\x06former\x12\x12\n" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12'\n" +
-	"\x0fobject_location\x18< \x01(\tR\x0eobjectLocation\x12(\n" +
-	"\x10found_by_standby\x18= \x01(\bR\x0efoundByStandby\x1a<\n" +
+	"\x0fobject_location\x18< \x01(\tR\x0eobjectLocation\x12#\n" +
+	"\rwithout_seeds\x18= \x01(\bR\fwithoutSeeds\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"X\n" +

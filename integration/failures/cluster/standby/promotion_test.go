@@ -356,7 +356,11 @@ func TestStatusNamesALeaderlessGroupAndTheStandbyFollowsItsRecovery(t *testing.T
 func TestDrillOnlyReadsTheBucketAndPromoteNamesMissingObjects(t *testing.T) {
 	s3 := s3server.Start(t)
 	config := single
-	config.Args = slices.Concat(flushesOften.Args, s3.Args(), []string{"--tiered-storage-enabled", "--tiered-storage-local-retention", "0s"})
+	config.Args = slices.Concat(
+		flushesOften.Args,
+		s3.Args(),
+		[]string{"--tiered-storage-enabled", "--tiered-storage-local-retention", "0s"},
+	)
 	s := startCluster(t, config)
 	objects := func() (keys []string) {
 		harness.Must(t, s3.Store().List(t.Context(), "", func(o objectstore.Info) error {
@@ -372,7 +376,12 @@ func TestDrillOnlyReadsTheBucketAndPromoteNamesMissingObjects(t *testing.T) {
 	wantRefusedStart(t, s.NewStandby("--object-store-prefix", "other"), "needs the same object_store.bucket")
 	harness.Must(t, s.standby.Run())
 	s.catchUp()
-	wait.Contains(s.patient, "the standby's metrics", `trivium_tier_local_bytes{data_group="1"} 0`, func() string { return s.standby.Metrics(t) })
+	wait.Contains(
+		s.patient,
+		"the standby's metrics",
+		`trivium_tier_local_bytes{data_group="1"} 0`,
+		func() string { return s.standby.Metrics(t) },
+	)
 
 	dir := t.TempDir()
 	mustPromote(t, s.standby, "--drill", dir)
