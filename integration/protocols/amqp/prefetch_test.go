@@ -131,7 +131,7 @@ func TestBurstStaysWithHigherPriority(t *testing.T) {
 		for _, global := range []bool{false, true} {
 			t.Run(fmt.Sprintf("priority=%d,global=%v", priority, global), func(t *testing.T) {
 				at := shared
-				if global { // see docs/reference/limits.md
+				if global { // see docs/reference/amqp.md
 					at = shared.Leader()
 				}
 				testBurstStays(t, at, priority, global)
