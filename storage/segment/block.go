@@ -87,6 +87,12 @@ func (c *compressor) compress(plain []byte) ([]byte, error) {
 	return c.out, nil
 }
 
+// CompressBlock returns the block that a segment file would begin with for some adjacent batches, or nil if they would
+// be stored uncompressed. The caller owns the result.
+func CompressBlock(batches []byte) ([]byte, error) {
+	return new(compressor).compress(batches)
+}
+
 // decoder decompresses the blocks of all files, as many at once as there are processors.
 // It is not created on first use, because its channel must not belong to a testing/synctest bubble.
 var decoder, errDecoder = zstd.NewReader(nil, zstd.WithDecoderConcurrency(0),

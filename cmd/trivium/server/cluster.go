@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"strconv"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/protocols/kafka"
+	"github.com/trivium-mq/trivium/storage/compresscheck"
 )
 
 // cluster returns the node's cluster configuration.
@@ -39,6 +41,20 @@ func (p *process) cluster(loaded *config.Loaded) node.Cluster {
 		NodeTimeout:       c.NodeTimeout,
 		NoCrashVerdicts:   !c.FastFailover,
 	}
+}
+
+// checkCompression returns a ConfigError if this build would write other files than the replicas on other nodes. A node
+// without a cluster listener has no peers, so it may use any version of the compression libraries.
+func checkCompression(c *config.Config) error {
+	if c.Cluster.Listen.Off() {
+		return nil
+	}
+
+	if err := compresscheck.Verify(); err != nil {
+		return ConfigError{fmt.Errorf("this build cannot run in a cluster, because its files would differ from those of "+
+			"other nodes: %s; use a release, or build with the library versions in Trivium's go.mod", oneLine(err))}
+	}
+	return nil
 }
 
 // advertisedListeners returns the client addresses that other nodes advertise for this

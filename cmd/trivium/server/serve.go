@@ -52,6 +52,10 @@ func Run(loaded *config.Loaded) error {
 	recent := &recentLog{}
 	log := c.Log.Logger(io.MultiWriter(recent, os.Stderr))
 	logWarnings(log, loaded.Warnings)
+	if err := checkCompression(c); err != nil {
+		return err
+	}
+
 	memory := limitMemory(int64(c.Memory.Limit))
 	tuneCollector(signals)
 	p, err := openPromoted(signals, loaded, memory, log, recent)
