@@ -130,7 +130,7 @@ func printFlags(cmd *cobra.Command, all bool) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Usage:\n  %s\n", cmd.UseLine())
 	for _, title := range titles {
-		fmt.Fprintf(&text, "\n%s:\n%s", title, sets[title].FlagUsagesWrapped(helpWidth))
+		fmt.Fprintf(&text, "\n%s:\n%s", title, withPlainBooleans(sets[title]).FlagUsagesWrapped(helpWidth))
 	}
 	if !all {
 		fmt.Fprintf(&text, "\nEach setting has a flag, a variable and a key in the configuration file. --%s lists them all.\n",
@@ -139,4 +139,30 @@ func printFlags(cmd *cobra.Command, all bool) error {
 
 	_, err := io.WriteString(cmd.OutOrStderr(), text.String())
 	return err
+}
+
+// plainBoolean hides the IsBoolFlag method of a flag's value. The flag still needs no argument, because it keeps its
+// NoOptDefVal.
+type plainBoolean struct{ pflag.Value }
+
+// withPlainBooleans changes flags so that their help has --force where pflag would print --force[=true|false]. It
+// returns flags.
+func withPlainBooleans(flags *pflag.FlagSet) *pflag.FlagSet {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if _, isBoolean := f.Value.(interface{ IsBoolFlag() bool }); isBoolean {
+			f.Value = plainBoolean{f.Value}
+		}
+	})
+	return flags
+}
+
+// showPlainBooleans applies withPlainBooleans whenever a command prints its usage. Doing so earlier would miss --help,
+// which cobra adds when the command runs.
+func showPlainBooleans(root *cobra.Command) {
+	printUsage := root.UsageFunc()
+	root.SetUsageFunc(func(cmd *cobra.Command) error {
+		withPlainBooleans(cmd.LocalFlags())
+		withPlainBooleans(cmd.InheritedFlags())
+		return printUsage(cmd)
+	})
 }

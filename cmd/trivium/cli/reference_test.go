@@ -70,6 +70,20 @@ func TestCommandReferenceIsCurrent(t *testing.T) {
 	}
 }
 
+func TestHelpShowsBooleanFlagsWithoutAValue(t *testing.T) {
+	for _, line := range []string{"--help", "queue delete --help", "serve --help-all"} {
+		var out strings.Builder
+		cmd := root()
+		cmd.SetOut(&out)
+		cmd.SetArgs(strings.Fields(line))
+
+		err := cmd.Execute()
+		if got := out.String(); err != nil || !strings.Contains(got, "-h, --help ") || strings.Contains(got, "[=true") {
+			t.Errorf("%s: got %q, error %v; want boolean flags without a value", line, got, err)
+		}
+	}
+}
+
 // commandReference returns a page with the commands in the groups of the help.
 func commandReference(root *cobra.Command) string {
 	status, _, _ := root.Find([]string{"status"})
@@ -78,7 +92,7 @@ func commandReference(root *cobra.Command) string {
 	var page strings.Builder
 	page.WriteString(referenceIntro)
 	fmt.Fprintf(&page, "\nThe commands that manage a running broker use its HTTP API, and share these flags:\n\n%s",
-		indent(shared.FlagUsages()))
+		indent(withPlainBooleans(shared).FlagUsages()))
 
 	for _, group := range commandGroups {
 		fmt.Fprintf(&page, "\n## %s\n", group.title)
@@ -137,7 +151,7 @@ func ownFlags(cmd *cobra.Command, shared *pflag.FlagSet) (help string, hasSettin
 			own.AddFlag(f)
 		}
 	})
-	return own.FlagUsages(), hasSettings
+	return withPlainBooleans(&own).FlagUsages(), hasSettings
 }
 
 // indent returns text as a Markdown code block.
