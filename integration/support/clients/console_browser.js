@@ -192,7 +192,9 @@ async function restrictedUser() {
   await button("Create user").click();
   await submit("Create", { Name: "anna", Password: "sécret", Tags: "management" });
   await button("Set permissions").click();
-  await submit("Save", { "Tenant": { option: "shop" }, Read: "^carts$" });
+  assert.strictEqual(await page.getByRole("dialog").getByLabel("Write").inputValue(), "^$", "the proposed permission");
+  assert.strictEqual(await text("No permissions").count(), 0, "notices about missing permissions");
+  await submit("Save", { "Tenant": { option: "shop" }, Configure: ".*", Write: ".*", Read: "^carts$" });
   await button("Log out").click();
 
   await logIn("anna", "sécret");

@@ -5,7 +5,6 @@ import {
   Badge,
   Button,
   Card,
-  Empty,
   Link,
   List,
   Loaded,
@@ -118,15 +117,13 @@ export function Users() {
 const permissionKinds = {
   permissions: {
     title: "Permissions",
-    note: "Regular expressions over the names of queues, exchanges, topics and groups.",
-    empty: "Without a role or rules, the user cannot connect to any tenant.",
+    note: "An alternative to rules, as in RabbitMQ: regular expressions over the names of queues, exchanges, topics and groups.",
     patterns: { configure: "Configure", write: "Write", read: "Read" },
     revoked: "The user’s connections to this tenant are closed, unless a role or rules give access.",
   },
   "topic-permissions": {
     title: "Topic permissions",
     note: "Regular expressions over routing keys. They narrow the patterns above. MQTT topics count as keys of amq.topic.",
-    empty: "All routing keys are allowed.",
     patterns: { write: "Write", read: "Read" },
     revoked: "All routing keys on this exchange will be allowed.",
     perExchange: true,
@@ -139,7 +136,7 @@ function Permissions({ user, resource }) {
   const edit = (old, send = accessSubmitter()) =>
     openForm({
       title: `${kind.title} of ${user}${old ? ` in ${old.vhost}` : ""}`,
-      text: "Use .* to allow everything and ^$ to allow nothing.",
+      text: "For example, ^orders allows the names that begin with orders, and ^$ allows nothing.",
       action: "Save",
       fields: [
         !old && vhostField(),
@@ -150,7 +147,7 @@ function Permissions({ user, resource }) {
           readOnly: Boolean(old),
           required: true,
         },
-        ...patterns.map(([name, label]) => ({ name, label, value: old?.[name] ?? ".*" })),
+        ...patterns.map(([name, label]) => ({ name, label, value: old?.[name] ?? "^$" })),
       ],
       async submit({ vhost = old.vhost, ...body }) {
         await send("PUT", path`${resource}/${vhost}/${user}`, body);
@@ -180,8 +177,8 @@ function Permissions({ user, resource }) {
   ];
   return html`
     <${Card} title=${kind.title} note=${kind.note} actions=${html`<${Button} icon="plus" onClick=${() => edit()}>Set ${kind.title.toLowerCase()}<//>`}>
-      <${Loaded} result=${useApi(path`users/${user}/${resource}`)}>${(rows) => html`
-        <${Table} columns=${columns} rows=${rows} empty=${html`<${Empty} icon="shield" title="No ${kind.title.toLowerCase()}">${kind.empty}<//>`} />`}
+      <${Loaded} result=${useApi(path`users/${user}/${resource}`)}>
+        ${(rows) => rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} />`}
       <//>
     <//>`;
 }
