@@ -74,6 +74,7 @@ func getQueue(c *caller, req *api.ObjectPath) (*api.QueueDetails, error) {
 	out := api.QueueDetails{
 		Queue:            c.describeQueue(&measured[0]),
 		RetentionInForce: c.s.describeRetention(q.Topic),
+		Settings:         c.s.effectiveSettings(&q),
 		Consumers:        []api.Consumer{},
 		Deliveries:       []struct{}{},
 		Incoming:         []struct{}{},

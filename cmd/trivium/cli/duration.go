@@ -74,16 +74,13 @@ func parseTime(text string, now time.Time) (_ string, ok bool) {
 // settingUnit returns the time unit of an argument, header, policy key, shovel key or Kafka setting that the broker
 // takes as a number. It returns 0 if the named setting is not a duration.
 func settingUnit(name string) time.Duration {
-	switch strings.TrimPrefix(name, queuesettings.ArgumentPrefix) {
-	case queuesettings.Expires, queuesettings.MessageTTL, queuesettings.ConsumerTimeout, queuesettings.RetryMin,
-		queuesettings.RetryMax, queuesettings.RetentionAge, queuesettings.DedupWindow:
+	key := strings.TrimPrefix(name, queuesettings.ArgumentPrefix)
+	switch {
+	case queuesettings.UnitOf(key) == queuesettings.UnitMilliseconds,
+		name == kernel.HeaderDelay, strings.HasSuffix(name, ".ms"):
 		return time.Millisecond
-	case "reconnect-delay":
+	case key == "reconnect-delay":
 		return time.Second
-	}
-
-	if name == kernel.HeaderDelay || strings.HasSuffix(name, ".ms") {
-		return time.Millisecond
 	}
 	return 0
 }

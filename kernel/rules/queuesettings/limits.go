@@ -49,9 +49,9 @@ func Limits(q *kernel.Queue, definition []kernel.Argument, author kernel.Owner) 
 		}
 
 		v := value{author: kernel.Unrestricted}
-		chosen := Find(q.Arguments, s.Name)
-		if p := s.inPolicy(definition, q.Type); p != nil && (chosen == nil || s.tighter(p.Value, chosen.Value)) {
-			chosen, v.author = p, author
+		chosen, source := s.choose(q, definition)
+		if source == FromPolicy {
+			v.author = author
 		}
 		if chosen != nil {
 			v.number, _ = chosen.Value.(int64)
@@ -62,6 +62,18 @@ func Limits(q *kernel.Queue, definition []kernel.Argument, author kernel.Owner) 
 	}
 	l.Retry = withDefaults(l.Retry)
 	return l
+}
+
+// choose returns the argument or the policy's entry that decides the setting, or nil if there is neither.
+func (s *Setting) choose(q *kernel.Queue, definition []kernel.Argument) (*kernel.Argument, Source) {
+	declared := Find(q.Arguments, s.Name)
+	if p := s.inPolicy(definition, q.Type); p != nil && (declared == nil || s.tighter(p.Value, declared.Value)) {
+		return p, FromPolicy
+	}
+	if declared != nil {
+		return declared, FromArgument
+	}
+	return nil, FromDefault
 }
 
 // inPolicy returns the setting's entry in a definition if it applies to queues of a type, or nil.

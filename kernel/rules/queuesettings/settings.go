@@ -1,5 +1,5 @@
 // Package queuesettings defines the settings of queues, in one table: their names as arguments,
-// policy keys and Kafka group configs, their valid values, and their effect. It validates
+// policy keys and Kafka group configs, their titles and units, their valid values, and their effect. It validates
 // declarations and merges them with policies. It does no I/O.
 package queuesettings
 
@@ -49,7 +49,11 @@ const ArgumentPrefix = "x-"
 // Setting is one row of the table.
 type Setting struct {
 	Name string
-	Type Type
+	// Title is the name that the command line and the console show. It is empty for settings without a lasting effect,
+	// and for retention and placement, which are shown as properties of the topic.
+	Title string
+	Unit  Unit
+	Type  Type
 	// Kafka is set if Kafka's share groups have the setting. Its policy key then acts on every share group.
 	Kafka *KafkaConfig
 
@@ -58,6 +62,9 @@ type Setting struct {
 	policyKey string // if it differs from Name
 	// apply gives the effective value its effect. It is nil for a setting without a part in Limits.
 	apply func(l *kernel.Limits, v value)
+	// read returns the effective value, or nil if the setting does not apply. Only a setting that has a default, or that
+	// other settings can override, needs it.
+	read func(l *kernel.Limits) any
 }
 
 // KafkaConfig describes a setting as a config of Kafka share groups. These configs are extensions that Kafka itself
@@ -97,6 +104,8 @@ var overflowModes = []string{"drop-head", "reject-publish", "reject-publish-dlx"
 var table = []Setting{
 	{
 		Name:   Expires,
+		Title:  "Expires if unused",
+		Unit:   UnitMilliseconds,
 		Type:   positiveTTL,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies,
@@ -104,6 +113,8 @@ var table = []Setting{
 	},
 	{
 		Name:   MessageTTL,
+		Title:  "Message TTL",
+		Unit:   UnitMilliseconds,
 		Type:   ttl,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies,
@@ -111,6 +122,7 @@ var table = []Setting{
 	},
 	{
 		Name:   DeadLetterExchange,
+		Title:  "Dead-letter exchange",
 		Type:   text,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicy,
@@ -122,6 +134,7 @@ var table = []Setting{
 	},
 	{
 		Name:   DeadLetterKey,
+		Title:  "Dead-letter key",
 		Type:   text,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicy,
@@ -133,30 +146,38 @@ var table = []Setting{
 		},
 	},
 	{
-		Name: DeadLetterStrategy,
+		Name:  DeadLetterStrategy,
+		Title: "Dead-letter strategy",
 		Type: oneOf("invalid_dlx_strategy", "at-most-once",
 			"at-least-once"),
 		queues: onlyQuorum,
 		flags:  compared | byPolicy,
 		apply:  func(l *kernel.Limits, v value) { l.AtLeastOnce = v.text == "at-least-once" },
+		read:   readDeadLetterStrategy,
 	},
 	{
 		Name:   MaxLength,
+		Title:  "Length limit",
 		Type:   NonNegative,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies,
 		apply:  func(l *kernel.Limits, v value) { l.MaxLength = v.number },
+		read:   func(l *kernel.Limits) any { return valueIf(l.MaxLength >= 0, l.MaxLength) },
 	},
 	{
 		Name:  MaxLengthBytes,
+		Title: "Size limit",
+		Unit:  UnitBytes,
 		Type:  NonNegative,
 		flags: compared | byPolicies,
 		apply: func(l *kernel.Limits, v value) { l.MaxBytes = v.number },
+		read:  func(l *kernel.Limits) any { return valueIf(l.MaxBytes >= 0, l.MaxBytes) },
 	},
 	{Name: "max-in-memory-length", Type: NonNegative, flags: compared | byPolicies | hint},
 	{Name: "max-in-memory-bytes", Type: NonNegative, flags: compared | byPolicies | hint},
 	{
 		Name:   "max-priority",
+		Title:  "Highest priority",
 		Type:   priority,
 		queues: onlyClassic,
 		flags:  compared,
@@ -164,6 +185,7 @@ var table = []Setting{
 	},
 	{
 		Name:   Overflow,
+		Title:  "Overflow",
 		Type:   oneOf("invalid_overflow", overflowModes...),
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies,
@@ -175,6 +197,7 @@ var table = []Setting{
 	{Name: "queue-version", Type: queueVersion, flags: compared | byPolicies | hint},
 	{
 		Name:   "single-active-consumer",
+		Title:  "Single active consumer",
 		Type:   Bool,
 		queues: classicAndQuorum,
 		flags:  compared,
@@ -183,15 +206,19 @@ var table = []Setting{
 	{Name: "quorum-initial-group-size", Type: positive, flags: compared | hint},
 	{
 		Name:   DeliveryLimit,
+		Title:  "Delivery limit",
 		Type:   Integer,
 		queues: onlyQuorum,
 		flags:  compared | byPolicies,
 		apply: func(l *kernel.Limits, v value) {
 			l.DeliveryLimit = int(max(kernel.Unlimited, min(v.number, math.MaxInt32)))
 		},
+		read: func(l *kernel.Limits) any { return valueIf(l.Quorum, int64(l.DeliveryLimit)) },
 	},
 	{
 		Name:  ConsumerTimeout,
+		Title: "Consumer timeout",
+		Unit:  UnitMilliseconds,
 		Type:  timeout,
 		flags: byPolicy | zeroIsNone,
 		apply: func(l *kernel.Limits, v value) { l.ConsumerTimeout = Milliseconds(v.number) },
@@ -207,13 +234,26 @@ var table = []Setting{
 		flags: compared | byPolicy | hint,
 	},
 	{Name: "queue-master-locator", Type: text, flags: compared | byPolicy | hint},
-	{Name: DedupWindow, Type: ttl, flags: compared | byPolicy | ofLog | extension},
-	{Name: Retention, Type: retention, policyKey: RetentionAge, flags: compared | byPolicies | ofLog | extension},
-	{Name: RetentionBytes, Type: positive, flags: compared | byPolicies | ofLog | extension},
+	{
+		Name:  DedupWindow,
+		Title: "Deduplication window",
+		Unit:  UnitMilliseconds,
+		Type:  ttl,
+		flags: compared | byPolicy | ofLog | extension,
+	},
+	{
+		Name:      Retention,
+		Unit:      UnitMilliseconds, // of the policy key
+		Type:      retention,
+		policyKey: RetentionAge,
+		flags:     compared | byPolicies | ofLog | extension,
+	},
+	{Name: RetentionBytes, Unit: UnitBytes, Type: positive, flags: compared | byPolicies | ofLog | extension},
 	{Name: StartOffset, Type: position, flags: compared | extension},
 	{Name: DataGroup, Type: dataGroup, flags: byPolicy | extension},
 	{
 		Name:   RetryType,
+		Title:  "Delayed retry",
 		Type:   oneOf("invalid_delayed_retry_type", kernel.RetryTypes...),
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies | extension,
@@ -225,30 +265,39 @@ var table = []Setting{
 	},
 	{
 		Name:   RetryMin,
+		Title:  "Shortest delay",
+		Unit:   UnitMilliseconds,
 		Type:   NonNegative,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies | extension,
 		Kafka:  &KafkaConfig{Name: "share.delayed.retry.min.ms", Default: "1000", Min: 1},
 		apply:  func(l *kernel.Limits, v value) { l.Retry.Min = Milliseconds(v.number) },
+		read:   func(l *kernel.Limits) any { return valueIf(l.Retry.Min > 0, l.Retry.Min.Milliseconds()) },
 	},
 	{
 		Name:   RetryMax,
+		Title:  "Longest delay",
+		Unit:   UnitMilliseconds,
 		Type:   NonNegative,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies | extension,
 		Kafka:  &KafkaConfig{Name: "share.delayed.retry.max.ms", Default: "0"},
 		apply:  func(l *kernel.Limits, v value) { l.Retry.Max = Milliseconds(v.number) },
+		read:   func(l *kernel.Limits) any { return valueIf(l.Retry.Max > 0, l.Retry.Max.Milliseconds()) },
 	},
 	{
 		Name:   RetryMultiplier,
+		Title:  "Delay multiplier",
 		Type:   NonNegative,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicies | extension,
 		Kafka:  &KafkaConfig{Name: "share.delayed.retry.multiplier", Default: "0"},
 		apply:  func(l *kernel.Limits, v value) { l.Retry.Multiplier = v.number },
+		read:   func(l *kernel.Limits) any { return valueIf(l.Retry.Multiplier > 0, l.Retry.Multiplier) },
 	},
 	{
 		Name:   OrderBy,
+		Title:  "Ordered by",
 		Type:   orderBy,
 		queues: classicAndQuorum,
 		flags:  compared | byPolicy | extension,

@@ -157,7 +157,7 @@ type Backlog struct {
 	OldestAge       int64  `json:"oldest_message_age_ms"`
 }
 
-// DeliverySettings holds a queue's effective delivery settings.
+// DeliverySettings holds what a list of queues says about their delivery. The details of a queue have all its settings.
 type DeliverySettings struct {
 	Paused  bool   `json:"paused"`
 	OrderBy string `json:"order_by,omitempty"`
@@ -178,10 +178,23 @@ type Retry struct {
 type QueueDetails struct {
 	Queue
 	RetentionInForce
-	Owner      *ConnectionRef `json:"owner_pid_details,omitempty"`
-	Consumers  []Consumer     `json:"consumer_details"`
-	Deliveries []struct{}     `json:"deliveries"`
-	Incoming   []struct{}     `json:"incoming"`
+	Settings   []EffectiveSetting `json:"effective_settings"`
+	Owner      *ConnectionRef     `json:"owner_pid_details,omitempty"`
+	Consumers  []Consumer         `json:"consumer_details"`
+	Deliveries []struct{}         `json:"deliveries"`
+	Incoming   []struct{}         `json:"incoming"`
+}
+
+// EffectiveSetting is the value that a setting has for a queue, after its arguments and policies are merged.
+type EffectiveSetting struct {
+	Name  string `json:"name"`  // the argument without its prefix x-
+	Title string `json:"title"` // for people; it may change
+	// Value is a number, a string or a boolean. A negative number means no limit.
+	Value any    `json:"value"`
+	Unit  string `json:"unit,omitempty"` // "ms" or "bytes"
+	// Source is "argument", "policy", "operator policy" or "default". It is "adjusted" if the value that was asked for
+	// cannot apply.
+	Source string `json:"source"`
 }
 
 // QueueDeletion describes what deleting a queue would remove.

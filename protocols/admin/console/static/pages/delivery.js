@@ -1,16 +1,11 @@
-// The parts of a queue's page that concern pausing, delayed retry and order by key.
+// The parts of a queue's page that concern pausing and the settings of delivery.
 import { path, request } from "../api.js";
-import { Badge, Button, html } from "../components.js";
+import { Badge, Button, Muted, html } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { count } from "../format.js";
+import { bytes, count, duration } from "../format.js";
 
-const retried = { all: "Returned and failed messages", returned: "Returned messages", failed: "Failed messages" };
-
-const orderedBy = ({ order_by }) => (order_by === "key" ? "key" : `header ${order_by.slice("header:".length)}`);
-const retryDelay = ({ min, max, multiplier }) =>
-  min === max || multiplier === 1
-    ? `${count(min)} ms`
-    : `${count(min)} to ${count(max)} ms${multiplier ? `, multiplied by ${multiplier}` : ""}`;
+/** Formats a duration without dropping a fraction of a second. */
+const milliseconds = (ms) => (ms % 1000 === 0 ? duration(ms) : `${count(ms)} ms`);
 
 function togglePause({ vhost, name, paused }) {
   openForm({
@@ -38,8 +33,8 @@ export function DeliveryBadges({ queue }) {
     ${queue.full && html`<${Badge} tone="warn" title="Its length limit refuses publishes">full<//>`}
     ${queue.paused && html`<${Badge} tone="warn" title="Delivery is paused">paused<//>`}
     ${queue.length_limit_ignored && html`<${Badge} tone="warn" title=${limitIgnored}>limit ignored<//>`}
-    ${queue.order_by && html`<${Badge} title="Ordered by ${orderedBy(queue)}">ordered<//>`}
-    ${queue.delayed_retry && html`<${Badge} title="Retries wait ${retryDelay(queue.delayed_retry)}">delayed retry<//>`}`;
+    ${queue.order_by && html`<${Badge} title="Ordered by ${queue.order_by}">ordered<//>`}
+    ${queue.delayed_retry && html`<${Badge} title="Retries wait at least ${milliseconds(queue.delayed_retry.min)}">delayed retry<//>`}`;
 }
 
 /** Returns the item of Stats for delayed messages, if the queue can have any. */
@@ -47,12 +42,19 @@ export function delayedStat({ delayed_retry, messages_delayed }) {
   return (delayed_retry || messages_delayed > 0) && ["Delayed", count(messages_delayed), "waiting for a retry"];
 }
 
-/** Returns the items of Facts for a queue's delivery settings. */
+/** Formats the value of an element of effective_settings. */
+function settingText({ value, unit }) {
+  if (typeof value === "boolean") return value ? "Yes" : "No";
+  if (typeof value !== "number") return value || '""';
+  if (value < 0) return "Unlimited";
+  if (unit === "ms") return milliseconds(value);
+  return unit === "bytes" ? bytes(value) : count(value);
+}
+
+/** Returns the items of Facts for a queue's effective settings. */
 export function deliveryFacts(queue) {
-  const retry = queue.delayed_retry;
   return [
     queue.length_limit_ignored && ["Length limit", limitIgnored],
-    queue.order_by && ["Ordered by", orderedBy(queue)],
-    retry && ["Delayed retry", `${retried[retry.type]} wait ${retryDelay(retry)}`],
+    ...queue.effective_settings.map((s) => [s.title, html`${settingText(s)} <${Muted}>${s.source}<//>`]),
   ];
 }

@@ -1,0 +1,42 @@
+package admin
+
+import (
+	"cmp"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// effectiveSettings lists the settings that apply to a queue. The result is never nil.
+func (s *Server) effectiveSettings(q *status.ShareGroup) []api.EffectiveSetting {
+	settings := []api.EffectiveSetting{}
+	tenant, ok := s.broker.View.Tenant(q.Address.Tenant)
+	if !ok {
+		return settings
+	}
+
+	// The share groups of Kafka and MQTT clients have no declaration. Kafka's group configs are stored as arguments.
+	declaration := cmp.Or(q.Queue(), &kernel.Queue{Arguments: q.Spec.Arguments})
+	limits := cmp.Or(s.broker.View.Limits(q.Topic, q.Spec), new(kernel.NoLimits()))
+	policies := tenant.QueuePolicies(q.Topic, q.Spec)
+
+	for _, v := range queuesettings.EffectiveValues(declaration, tenant.ActingKeys(q.Topic, q.Spec, policies), limits) {
+		source := string(v.Source)
+		ofOperator, _ := policy.Value(policies.Operator, v.Setting.Name)
+		if v.Source == queuesettings.FromPolicy && ofOperator == v.Value {
+			source = "operator policy"
+		}
+
+		settings = append(settings, api.EffectiveSetting{
+			Name:   v.Setting.Name,
+			Title:  v.Setting.Title,
+			Value:  v.Value,
+			Unit:   string(v.Setting.Unit),
+			Source: source,
+		})
+	}
+	return settings
+}
