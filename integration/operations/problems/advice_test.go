@@ -276,6 +276,7 @@ func TestAdviceForAFailingMessageFitsTheQueue(t *testing.T) {
 }
 
 func TestAdvisedCommandTakesOverABindingWithArguments(t *testing.T) {
+	t.Parallel()
 	p := patient{harness.Start(t), t}
 	p.run(appUser, "permission set app .* .* .*", "queue create jobs",
 		"binding create amq.headers jobs --argument x-match=all --argument size=7 --user app --password secret",
@@ -289,6 +290,7 @@ func TestAdvisedCommandTakesOverABindingWithArguments(t *testing.T) {
 }
 
 func TestExplainListsNoNearestBindingsIfADenialSkipsTheMatch(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, appUser, "permission set app .* .* .*", "queue create jobs", "binding create amq.fanout jobs",
 		"rule deny app write queue jobs")

@@ -13,6 +13,7 @@ import (
 )
 
 func TestDeniedPublishIsAWarningThatNamesItsRule(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		rules []string
 		qos   byte
@@ -49,6 +50,7 @@ func TestDeniedPublishIsAWarningThatNamesItsRule(t *testing.T) {
 }
 
 func TestProblemsHideOtherUsersAndTheirTopics(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "user add viewer secret --tags management", "permission set viewer ^$ ^$ ^$",
 		"user add thermostat secret", "rule allow thermostat write mqtt dev/#", "exchange log amq.fanout --run-as thermostat")
@@ -64,6 +66,7 @@ func TestProblemsHideOtherUsersAndTheirTopics(t *testing.T) {
 }
 
 func TestLogRouteAndShovelThatADenialStopsAreWarnings(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "user add app secret", "permission set app .* .* .*",
 		"exchange declare events", "topic create commands", "queue declare in",

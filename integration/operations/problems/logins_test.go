@@ -108,6 +108,7 @@ func TestRefusedLoginCountsOnceAndForTheSameReasonInEveryProtocol(t *testing.T) 
 }
 
 func TestLoginIsNotCheckedAfterItsClientHasGivenUp(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux to see that a connection was closed")
 	}

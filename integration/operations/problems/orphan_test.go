@@ -40,6 +40,7 @@ func wantRouted(t *testing.T, b *harness.Broker, exchange, key string, want bool
 }
 
 func TestReadDenialStopsABindingUntilAnotherUserTakesItOver(t *testing.T) {
+	t.Parallel()
 	b := startWithTeam(t)
 	run(t, b.Addresses, "exchange declare hr --type fanout --auto-delete", "binding create hr team"+asAnn)
 
@@ -66,6 +67,7 @@ func TestReadDenialStopsABindingUntilAnotherUserTakesItOver(t *testing.T) {
 }
 
 func TestBindingOfAnAdministratorBelongsToTheOperatorOutsideMQTT(t *testing.T) {
+	t.Parallel()
 	b := startWithTeam(t)
 	run(t, b.Addresses, "binding create amq.fanout team", "binding create amq.topic team --key site/#")
 
@@ -76,6 +78,7 @@ func TestBindingOfAnAdministratorBelongsToTheOperatorOutsideMQTT(t *testing.T) {
 }
 
 func TestOrphanedBindingCarriesTheSameAfterAnImportAndBesideANamesake(t *testing.T) {
+	t.Parallel()
 	b := startWithTeam(t)
 	run(t, b.Addresses, "binding create amq.topic team --key site/#"+asAnn, "binding create amq.fanout team"+asAnn,
 		"rule allow ann read mqtt site/a/# site/b/#", "rule deny ann mqtt --others", "rule deny ann read exchange amq.fanout")
@@ -110,6 +113,7 @@ func TestOrphanedBindingCarriesTheSameAfterAnImportAndBesideANamesake(t *testing
 }
 
 func TestObjectOfAnUnknownUserIsImportedAsOrphaned(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	file := object{
 		"queues": []object{{"vhost": "/", "name": "q", "durable": true, "user": "gone"}},
@@ -135,6 +139,7 @@ func TestObjectOfAnUnknownUserIsImportedAsOrphaned(t *testing.T) {
 }
 
 func TestWriteDenialOnAnExchangeAlsoHoldsBehindOtherExchanges(t *testing.T) {
+	t.Parallel()
 	b := startWithTeam(t)
 	run(t, b.Addresses, "exchange declare hr --type fanout", "binding create hr team",
 		"exchange declare bound --type fanout", "binding create bound hr --to-exchange",
@@ -149,6 +154,7 @@ func TestWriteDenialOnAnExchangeAlsoHoldsBehindOtherExchanges(t *testing.T) {
 }
 
 func TestStoppedBindingGivesTheAlternateExchangeNothing(t *testing.T) {
+	t.Parallel()
 	b := startWithTeam(t)
 	run(t, b.Addresses, "exchange declare rest --type fanout"+asAnn, "queue declare mine"+asAnn, "binding create rest mine"+asAnn,
 		"exchange declare hr --type direct --argument alternate-exchange=rest"+asAnn, "binding create hr team --key pay"+asAnn)
@@ -188,6 +194,7 @@ func TestRouteAndShovelWaitForADenialBehindTheirExchange(t *testing.T) {
 }
 
 func TestRouteWaitsWhileAllItsMQTTTopicsAreDenied(t *testing.T) {
+	t.Parallel()
 	b := startWithTeam(t)
 	run(t, b.Addresses, "topic create events", "binding create amq.topic team --key dev.#",
 		"route set commands events dev/{key}/cmd --run-as ann")
@@ -229,6 +236,7 @@ func TestTakingARightAwayReleasesNoHeldDeadLetter(t *testing.T) {
 }
 
 func TestNamesakeRevivesNothingThatHasStopped(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "role set all .* .* .*",
 		"user add boss secret --tags policymaker --roles all", "topic create commands", "queue declare in",

@@ -11,6 +11,7 @@ import (
 )
 
 func TestDryRunDeletesNoUserAndListsNothingThatIsKept(t *testing.T) {
+	t.Parallel()
 	b := startWithObjectsOfBoss(t)
 	api := b.API()
 	for _, stops := range []string{
@@ -31,6 +32,7 @@ func TestDryRunDeletesNoUserAndListsNothingThatIsKept(t *testing.T) {
 }
 
 func TestObjectsOfGuestInTheDefinitionsFileSurviveSettingAdminUser(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "definitions.json")
 	harness.Must(t, os.WriteFile(file, []byte(`{
 		"queues": [{"vhost": "/", "name": "in", "durable": true}],

@@ -51,6 +51,7 @@ func checkObjectsOfBoss(t *testing.T, b *harness.Broker) {
 }
 
 func TestObjectsOutliveTheirAdministratorAndKeepItsDenials(t *testing.T) {
+	t.Parallel()
 	b := startWithObjectsOfBoss(t)
 	if export := b.API().Must(t, http.MethodGet, "definitions", nil); strings.Contains(export, "kept_permissions") {
 		t.Errorf("export while the user is unchanged: got %s, want no kept permissions", export)
@@ -70,6 +71,7 @@ func TestObjectsOutliveTheirAdministratorAndKeepItsDenials(t *testing.T) {
 }
 
 func TestUserWhoChangesAnObjectBecomesItsOwner(t *testing.T) {
+	t.Parallel()
 	const asApp = " --user app --password secret"
 	b := startWithObjectsOfBoss(t)
 
@@ -95,6 +97,7 @@ func TestUserWhoChangesAnObjectBecomesItsOwner(t *testing.T) {
 }
 
 func TestRemoteShovelStopsWithItsOwner(t *testing.T) {
+	t.Parallel()
 	b, remote := harness.Start(t), harness.Start(t)
 	uri := "amqp://guest:guest@" + remote.AMQP
 	run(t, b.Addresses, "user add boss secret --tags administrator", "permission set boss .* .* .*",
@@ -120,6 +123,7 @@ func TestRemoteShovelStopsWithItsOwner(t *testing.T) {
 }
 
 func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "exchange declare events --type fanout", "exchange log events")
 	b.Stop()
@@ -135,6 +139,7 @@ func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
 }
 
 func TestObjectsOfAnAdministratorStopWithItsPermissions(t *testing.T) {
+	t.Parallel()
 	b := startWithObjectsOfBoss(t)
 	for _, line := range []string{
 		"user roles boss --dry-run",
@@ -162,6 +167,7 @@ func TestObjectsOfAnAdministratorStopWithItsPermissions(t *testing.T) {
 }
 
 func TestNewUserOfADeletedAdministratorsNameInheritsNothing(t *testing.T) {
+	t.Parallel()
 	b := startWithObjectsOfBoss(t)
 	run(t, b.Addresses, "user delete boss", "user add boss secret --tags policymaker", "permission set boss ^$ ^$ ^$")
 	checkObjectsOfBoss(t, b)
@@ -178,6 +184,7 @@ func TestNewUserOfADeletedAdministratorsNameInheritsNothing(t *testing.T) {
 }
 
 func TestBindingThatItsAuthorMayNotReadIsCountedAndListed(t *testing.T) {
+	t.Parallel()
 	const asApp = " --user app --password secret"
 	b := harness.Start(t)
 	run(t, b.Addresses, "user add app secret --tags management", "permission set app .* .* .*",

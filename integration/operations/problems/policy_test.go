@@ -14,6 +14,7 @@ const deadLetterKeys = `"dead-letter-exchange":"","dead-letter-routing-key":"fai
 
 // An installation halfway from mirrored to quorum queues has such policies.
 func TestQuorumQueueTakesThePolicyBelowOneForMirroring(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "queue create work --type quorum", "queue create failed",
 		`policy set ha-all .* {"ha-mode":"all"} --priority 9`, `policy set dead ^work {`+deadLetterKeys+`}`)
@@ -36,6 +37,7 @@ func TestQuorumQueueTakesThePolicyBelowOneForMirroring(t *testing.T) {
 }
 
 func TestQueueThatPassesOverItsDeadLetterExchangeIsAWarning(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "queue create emails", "queue create emails.safe --type quorum", "queue create emails.log --type stream",
 		"queue create failed")

@@ -168,6 +168,7 @@ func TestMissingNodesAndReplicas(t *testing.T) {
 }
 
 func TestBlockedLogRouteAndShovel(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "user add app secret --tags management", "permission set app .* .* .*",
 		"exchange declare events", "topic create commands", "queue declare in", "queue declare out",
@@ -189,6 +190,7 @@ func TestBlockedLogRouteAndShovel(t *testing.T) {
 }
 
 func TestLoggedExchangeWithoutBindingsIsNoProblem(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "exchange declare events", "exchange log events")
 	_, ch := b.DialAMQP(t)
@@ -201,6 +203,7 @@ func TestLoggedExchangeWithoutBindingsIsNoProblem(t *testing.T) {
 
 // That discards clear after a pause is tested in package kernel.
 func TestDiscardsAreShownToTheirTenant(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "exchange declare logged", "exchange log logged", "queue declare temperature",
 		"binding create logged temperature --key=temperature",
@@ -231,6 +234,7 @@ func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 }
 
 func TestGroupThatRetentionHasOvertaken(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "topic create orders")
 	_, ch := b.DialAMQP(t)
@@ -258,6 +262,7 @@ func TestGroupThatRetentionHasOvertaken(t *testing.T) {
 }
 
 func TestOvertakenGroupsWithoutMembersShareOneWarning(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "topic create events")
 	client := b.DialKafka(t, kgo.DefaultProduceTopic("events"))
@@ -278,6 +283,7 @@ func TestOvertakenGroupsWithoutMembersShareOneWarning(t *testing.T) {
 }
 
 func TestExpiringCertificate(t *testing.T) {
+	t.Parallel()
 	authority := harness.NewAuthority(t)
 	b, _ := harness.StartSecure(t, authority)
 	reload := func(expires time.Duration) {
@@ -293,6 +299,7 @@ func TestExpiringCertificate(t *testing.T) {
 }
 
 func TestLoopbackAddressAdvertisedToOtherHosts(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t, "--kafka-advertise", "localhost:9092")
 	awaitNone(t, b.API()) // only local clients can connect
 	restart := func(args ...string) {
@@ -308,6 +315,7 @@ func TestLoopbackAddressAdvertisedToOtherHosts(t *testing.T) {
 }
 
 func TestBindingWithMixedWildcardsIsMadeWithAWarning(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	run(t, b.Addresses, "queue declare readings")
 	for key, want := range map[string]string{

@@ -199,6 +199,7 @@ func TestAcknowledgementPauseOrPurgeEndsTheWarningOfAQueueAtOnce(t *testing.T) {
 }
 
 func TestWarningOfAMissingTopicEndsWhenTheTopicIsCreated(t *testing.T) {
+	t.Parallel()
 	slow.Skip(t)
 	b := harness.Start(t)
 	consumer, err := kgo.NewClient(kgo.SeedBrokers(b.Kafka), kgo.ConsumeTopics("plant_x2F1")) // it creates no topics

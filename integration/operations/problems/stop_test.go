@@ -13,6 +13,7 @@ import (
 
 // A length limit counts only ready messages, so the queue drops what a blocked shovel returns beyond it.
 func TestNodeLogsWhatItDiscardsWhileItStops(t *testing.T) {
+	t.Parallel()
 	harness.SingleNode(t, "another node would take the queue over")
 	b := harness.Start(t)
 	api := b.API()

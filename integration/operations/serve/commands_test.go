@@ -23,6 +23,7 @@ func command(t *testing.T, code int, line string, want ...string) string {
 }
 
 func TestHelpGroupsCommandsAndFlags(t *testing.T) {
+	t.Parallel()
 	if out := command(t, 0, "help", "Run a node:", "Control access:"); strings.Contains(out, "Additional Commands") {
 		t.Errorf("got a command without a group:\n%s", out)
 	}
@@ -107,6 +108,7 @@ func TestProfileSetKeepsWhatItIsNotGiven(t *testing.T) {
 }
 
 func TestFlagWithoutEffectIsRefusedWithItsReason(t *testing.T) {
+	t.Parallel()
 	for line, reason := range map[string]string{
 		"user create app secret -t acme":                                 "users belong to no tenant",
 		"user add app secret --tenant acme":                              "users belong to no tenant",
@@ -147,12 +149,14 @@ func TestParallelChangesOfAUserAreAllKept(t *testing.T) {
 }
 
 func TestRuleTestRefusesRolesForALocalUser(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 
 	command(t, 1, "rule test guest queue jobs --roles reader --url http://"+b.HTTP, "only an external identity")
 }
 
 func TestRefusedImportNamesTheUnknownFieldsInTriviumsSections(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	for _, section := range []string{
 		"topics", "routes", "exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions", "acls",

@@ -64,6 +64,7 @@ func admitted(t *testing.T, at harness.Addresses) (guest, anonymous bool) {
 }
 
 func TestDevModeAdmitsEveryoneAndKeepsNothing(t *testing.T) {
+	t.Parallel()
 	temp := t.TempDir()
 	b, err := harness.NewBroker(harness.Binary(t), "", slices.Concat(behindProxy, []string{"--dev"})...)
 	harness.Must(t, err)
@@ -89,11 +90,13 @@ func TestDevModeAdmitsEveryoneAndKeepsNothing(t *testing.T) {
 }
 
 func TestDevModeRefusesDataAndJoin(t *testing.T) {
+	t.Parallel()
 	refused(t, nil, "--dev", quiet(t, "--dev")...)
 	refused(t, nil, "--dev", "serve", "--dev", "--join", "127.0.0.1:7420")
 }
 
 func TestGuestComesFromElsewhereOnlyWhileItIsTheConfiguredAdministrator(t *testing.T) {
+	t.Parallel()
 	password := filepath.Join(t.TempDir(), "password")
 	harness.Must(t, os.WriteFile(password, []byte("guest\n"), 0o600))
 	asGuest := []string{"--admin-user", "guest", "--admin-password-file", password}
@@ -112,6 +115,7 @@ func TestGuestComesFromElsewhereOnlyWhileItIsTheConfiguredAdministrator(t *testi
 }
 
 func TestKafkaOverTLSAdvertisesANameOfItsCertificate(t *testing.T) {
+	t.Parallel()
 	authority := harness.NewAuthority(t)
 	cert, key := authority.Server("broker") // for localhost and 127.0.0.1
 	address := strings.Replace(ports.Address(t), "127.0.0.1", "127.0.0.2", 1)
@@ -139,6 +143,7 @@ func writeDefinitions(t *testing.T, user, password string) string {
 }
 
 func TestImportDoesNotResetThePasswordOfARemoteGuest(t *testing.T) {
+	t.Parallel()
 	args := []string{
 		"--admin-user", "guest", "--admin-password", "configured", "--definitions-file", writeDefinitions(t, "guest", "guest"),
 	}
@@ -151,6 +156,7 @@ func TestImportDoesNotResetThePasswordOfARemoteGuest(t *testing.T) {
 }
 
 func TestDevModeKeepsGuestBesideAnImportedAdministrator(t *testing.T) {
+	t.Parallel()
 	b, err := harness.NewBroker(harness.Binary(t), "",
 		slices.Concat(behindProxy, []string{"--dev", "--definitions-file", writeDefinitions(t, "boss", "secret")})...)
 	harness.Must(t, err)

@@ -19,6 +19,7 @@ func expectReport(t *testing.T, b *harness.Broker, line string, want ...string) 
 }
 
 func TestPolicySetSaysWhatItMatched(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	b.API().Must(t, "POST", "definitions", `{"queues":[
 		{"vhost":"/","name":"jobs.a"}, {"vhost":"/","name":"jobs.b"}, {"vhost":"/","name":"other"},
@@ -47,6 +48,7 @@ func TestPolicySetSaysWhatItMatched(t *testing.T) {
 }
 
 func TestRuleSaysWhatItMatched(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	b.API().Must(t, "POST", "definitions", `{
 		"vhosts":[{"name":"far"}], "roles":[{"name":"backend"}], "users":[{"name":"app","password":"secret","tags":"","roles":["backend"]}],

@@ -58,6 +58,7 @@ func canListen(address string) bool {
 
 // The unit does not restart after exit code 2, and at boot an address may arrive late.
 func TestMissingListenAddressIsNoConfigurationError(t *testing.T) {
+	t.Parallel()
 	const missing = "192.0.2.1:7420"
 	if canListen(missing) {
 		t.Skip("this machine lets a program listen on an address that it lacks")
@@ -74,6 +75,7 @@ func TestMissingListenAddressIsNoConfigurationError(t *testing.T) {
 }
 
 func TestUnwritableDataDirectoryNamesTheUserID(t *testing.T) {
+	t.Parallel()
 	dir, err := os.MkdirTemp("", "volume") // another user cannot enter t.TempDir
 	harness.Must(t, err)
 	defer os.RemoveAll(dir)
@@ -140,6 +142,7 @@ func TestCommandsFindTheLocalNode(t *testing.T) {
 }
 
 func TestHealthFailsWhileANodeWaitsToJoin(t *testing.T) {
+	t.Parallel()
 	b, err := harness.NewBroker(harness.Binary(t), t.TempDir(),
 		"--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1")
 	harness.Must(t, err)

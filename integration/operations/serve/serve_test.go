@@ -56,6 +56,7 @@ func quiet(t *testing.T, args ...string) []string {
 }
 
 func TestUsageErrorsAreOneLineAndExitCode2(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	file := filepath.Join(t.TempDir(), "trivium.yaml")
 	harness.Must(t, os.WriteFile(file, []byte("amqp:\n  lisen: 127.0.0.1:1\n"), 0o600))
@@ -96,6 +97,7 @@ func TestUsageErrorsAreOneLineAndExitCode2(t *testing.T) {
 
 // Both forms of the version command, and help without a command, exit with code 0.
 func TestVersion(t *testing.T) {
+	t.Parallel()
 	var outputs []string
 	for _, args := range [][]string{{"version"}, {"--version"}, {}} {
 		out, err := exec.Command(harness.Binary(t), args...).Output()
@@ -174,6 +176,7 @@ func heldAgain(t *testing.T, b *harness.Broker) {
 
 // TestListenersOff: an address of "off" opens no socket, the others serve.
 func TestListenersOff(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t, "--mqtt", "off", "--kafka", "off")
 	for name, addr := range map[string]string{"mqtt": b.MQTT, "kafka": b.Kafka} {
 		if c, err := net.DialTimeout("tcp", addr, time.Second); err == nil {
@@ -188,6 +191,7 @@ func TestListenersOff(t *testing.T) {
 
 // /metrics and /api count the traffic of every protocol.
 func TestMetricsCountEveryProtocol(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 

@@ -9,6 +9,7 @@ import (
 )
 
 func TestAdjustedSettingsAreLogged(t *testing.T) {
+	t.Parallel()
 	b, err := harness.NewBroker(harness.Binary(t), t.TempDir(), "--log-format", "json",
 		"--memory-http", "1MiB", "--audit-max-size", "1536KiB",
 		"--mqtt-max-session-expiry", "1500ms", "--connections-max", "5000")
@@ -31,6 +32,7 @@ func TestAdjustedSettingsAreLogged(t *testing.T) {
 }
 
 func TestExplicitDiskThresholdIsUsed(t *testing.T) {
+	t.Parallel()
 	b := harness.StartAlone(t, "--disk-low", "1000000GiB")
 
 	if warning := regexp.MustCompile(`WRN.*disk.low exceeds a quarter of the volume`); !warning.MatchString(b.Output()) {
@@ -40,6 +42,7 @@ func TestExplicitDiskThresholdIsUsed(t *testing.T) {
 }
 
 func TestSettingWithoutEffectIsNamedByTheCheckAndAtTheStart(t *testing.T) {
+	t.Parallel()
 	const want = "mqtt.ws_path: has no effect without mqtt.ws_listen"
 
 	harness.ExpectOutput(t, 1, []string{"config", "check", "--mqtt-ws-path", "/mqtt"}, want)
