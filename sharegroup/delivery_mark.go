@@ -14,7 +14,7 @@ type reservation struct {
 	base      int64  // value to which the mark was last lowered
 	lower     bool   // the next settlement should lower the mark
 	wanted    int64  // mark that the current demand for records needs
-	expected  int64  // mark that the consumers' credit needs, possibly beyond the log end; see expect
+	expected  int64  // mark that the consumers' credit needs, even beyond the log end; see reserveForNextPublish
 	blockedAt int64  // offset whose delivery waits for the mark; stale unless it equals next
 	pace
 }
@@ -63,13 +63,13 @@ func (f *inFlight) seen() int64 { return max(f.redeliverBelow, f.delivered) }
 // needed returns the lowest mark that also covers the consumers' credit.
 func (f *inFlight) needed() int64 { return max(f.seen(), f.expected) }
 
-// expect reserves for the consumers' credit before the records exist. The mark is then logged no later than the next
-// publish, so delivering that record needs no second commit. The mark still covers no undelivered records, because the
-// reserved records are delivered as soon as they are appended.
+// reserveForNextPublish reserves for the consumers' credit before the records exist. The mark is then logged no later
+// than the next publish, so delivering that record needs no second commit. The mark still covers no undelivered
+// records, because the reserved records are delivered as soon as they are appended.
 //
-// expect reserves nothing if the group has several partitions, which share the credit, or delivers by priority or key.
+// It reserves nothing if the group has several partitions, which share the credit, or delivers by priority or key.
 // A new record might then not be delivered at once.
-func (g *Group) expect() {
+func (g *Group) reserveForNextPublish() {
 	if g.policy.ReadAhead == 0 || len(g.windows) == 0 {
 		return
 	}
@@ -128,13 +128,6 @@ func (w *Window) covered() int64 {
 func (w *Window) Pending() bool {
 	f := w.inFlight
 	return f != nil && (!f.pending.Empty() || f.targetMark() > f.logged || f.lowering() || (f.ranked != nil && f.ranked.raise))
-}
-
-// Urgent reports that deliveries are blocked on the pending settlement, which should be
-// proposed immediately.
-func (w *Window) Urgent() bool {
-	f := w.inFlight
-	return f != nil && ((f.blocked() && f.targetMark() > f.logged) || (f.levelBlocked() && f.ranked.raise))
 }
 
 // Blocked reports whether records wait for a settlement that raises the delivery mark past them. If so, Acquire may

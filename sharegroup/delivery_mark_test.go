@@ -127,3 +127,10 @@ func TestFastConsumerKeepsUpWithSlowCommits(t *testing.T) {
 		}
 	}
 }
+
+// Urgent reports that deliveries are blocked on the pending settlement, which should be
+// proposed immediately.
+func (w *Window) Urgent() bool {
+	f := w.inFlight
+	return f != nil && ((f.blocked() && f.targetMark() > f.logged) || (f.levelBlocked() && f.ranked.raise))
+}

@@ -96,7 +96,7 @@
 //	graceful shutdown    g.Exact, and no Pump afterwards
 //	after any event      g.Pump(now, budget), then read and send the assignments
 //	after pumping        for w := range g.Dirty(): w.TakeDead, and w.Take with the next
-//	                     entry, or at once if w.Urgent or a caller waits for a ticket
+//	                     entry, or at once if w.Blocked or a caller waits for a ticket
 //
 // If Pump reports more work, the caller moves the group to the end of its run queue so
 // that a busy group cannot starve others. [Group.Acquire] and [Group.AcquireFrom] pull

@@ -1,5 +1,7 @@
 package sharegroup
 
+import "math/bits"
+
 // Footprint counts a leading window's data structures.
 type Footprint struct {
 	Slots   int // held and requeued records
@@ -26,4 +28,12 @@ func (w *Window) Footprint() Footprint {
 	f.Locks = len(inFlight.locks)
 	f.Pending = len(inFlight.pending.Accepted) + len(inFlight.pending.Archived) + len(inFlight.pending.Failed)
 	return f
+}
+
+// count returns how many records have a slot, by walking all pages.
+func (d *pageDirectory) count() (n int) {
+	for _, r := range d.live() {
+		n += bits.OnesCount32(r.p.held | r.p.requeued)
+	}
+	return n
 }

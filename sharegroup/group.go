@@ -98,9 +98,6 @@ func (g *Group) Window(partition int32) *Window {
 	return nil
 }
 
-// Windows yields the windows by partition.
-func (g *Group) Windows() iter.Seq[*Window] { return slices.Values(g.windows) }
-
 // SetPolicy replaces the policy of all windows.
 func (g *Group) SetPolicy(p Policy) {
 	changed := p.SingleActive != g.policy.SingleActive

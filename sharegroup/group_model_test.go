@@ -167,7 +167,7 @@ func (c *groupModel) pump(t *rapid.T) {
 		return
 	}
 	for id, credit := range c.credit {
-		for w := range c.g.Windows() {
+		for _, w := range c.g.windows {
 			if credit > 0 && !c.stopped[id] && !c.options[id].Pull && w.HasAvailable() {
 				t.Fatalf("Pump stopped although consumer %d has credit and partition %d has available records", id, w.Partition())
 			}
@@ -284,7 +284,7 @@ func (c *groupModel) decay(t *rapid.T) {
 		c.g.Exact()
 		return
 	}
-	for w := range c.g.Windows() {
+	for _, w := range c.g.windows {
 		w.Decay(c.now)
 	}
 }
@@ -303,7 +303,7 @@ func (c *groupModel) log(t *rapid.T) {
 		t.Fatalf("group is still dirty after all settlements were applied")
 	}
 
-	for w := range c.g.Windows() {
+	for _, w := range c.g.windows {
 		if w.Pending() {
 			t.Fatalf("a window has a pending settlement, but Dirty did not list it")
 		}
@@ -381,7 +381,7 @@ func (c *groupModel) finish() {
 	}
 
 	c.log(c.t)
-	for w := range c.g.Windows() {
+	for _, w := range c.g.windows {
 		if w.AckFloor() != c.ends[w.Partition()] {
 			c.t.Fatalf("AckFloor = %d, want %d", w.AckFloor(), c.ends[w.Partition()])
 		}

@@ -1,7 +1,6 @@
 package sharegroup
 
 import (
-	"math/bits"
 	"slices"
 	"sync"
 )
@@ -154,12 +153,4 @@ func (d *pageDirectory) free(p *page) {
 		d.lastUsed = nil
 	}
 	pagePool.Put(p)
-}
-
-// count returns how many records have a slot, by walking all pages.
-func (d *pageDirectory) count() (n int) {
-	for _, r := range d.live() {
-		n += bits.OnesCount32(r.p.held | r.p.requeued)
-	}
-	return n
 }

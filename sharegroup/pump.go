@@ -16,10 +16,13 @@ const quantum = 64
 // outs has one Assignment per consumer, in the order of their first turns. The next Pump or Acquire reuses its memory.
 // If more is true, work is left: the caller should let other groups run, and then pump again.
 func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
-	defer g.expect()
-	g.begin()
+	// The reservation comes last, because it is for the credit that this step leaves unused.
+	defer g.reserveForNextPublish()
+	g.beginStep()
+
+	// Since the last step, acks may have made room in the throttles of consumers, and waits may have timed out.
 	g.resumePaused()
-	g.endRefills(now)
+	g.endRefillWaits(now)
 	g.room.advance(now)
 	if g.suspended() {
 		return nil, false
@@ -27,13 +30,16 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 
 	g.releaseWithheld()
 	budget = g.assign(now, budget)
+
+	// A consumer may hold only a few records that have failed often. If such a record has stopped a consumer, a second
+	// pass withholds it, so that it does not block the records behind it.
 	if g.throttle.stopped && budget > 0 {
 		g.resumePaused()
 		g.passSuspects(func() { g.assign(now, budget) })
 	}
 
 	g.noteCaughtUp()
-	return g.outs, g.hasTaker() && len(g.ready) > 0
+	return g.outs, g.hasReadyConsumer() && len(g.ready) > 0
 }
 
 // suspended reports whether the group delivers nothing at present.
@@ -41,14 +47,14 @@ func (g *Group) suspended() bool { return g.policy.Paused || g.AwaitsKeys() }
 
 // assign serves the ready windows in turn, and returns what is left of the budget.
 func (g *Group) assign(now int64, budget int) int {
-	for budget > 0 && g.hasTaker() && len(g.ready) > 0 {
+	for budget > 0 && g.hasReadyConsumer() && len(g.ready) > 0 {
 		w := g.ready[0]
 		w.inFlight.acquisition++
 		left := min(budget, quantum)
 		budget -= left
 
 		paused := false
-		for left > 0 && g.hasTaker() && w.HasAvailable() {
+		for left > 0 && g.hasReadyConsumer() && w.HasAvailable() {
 			var n int
 			n, paused = g.serve(w, left, now)
 			if n == 0 && !paused {
@@ -58,8 +64,8 @@ func (g *Group) assign(now int64, budget int) int {
 		}
 
 		budget += left
-		g.demand(w)
-		if paused && !g.hasTaker() {
+		g.reserveForCredit(w)
+		if paused && !g.hasReadyConsumer() {
 			// w stays first in the queue. Otherwise records of other partitions could keep the consumers' throttles
 			// full, and w would never be served.
 			break
@@ -69,8 +75,9 @@ func (g *Group) assign(now int64, budget int) int {
 	return budget
 }
 
-// demand asks w to reserve records for the consumers' total credit, unless its delivery mark is already high enough.
-func (g *Group) demand(w *Window) {
+// reserveForCredit asks w to reserve records for the consumers' total credit, unless its delivery mark is already high
+// enough.
+func (g *Group) reserveForCredit(w *Window) {
 	if g.policy.ReadAhead == 0 || len(g.rings) == 0 {
 		return
 	}
@@ -111,6 +118,7 @@ func (g *Group) credit(most int64) (n int64) {
 // serve gives the next consumer one record, or all it can take if it is the only one
 // or wants batches. It pauses a consumer whose throttle is full.
 func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
+	// The first ring has the consumers with the highest priority among those that have credit.
 	c := g.rings[0]
 	n := 1
 	if c.next == c || c.batch {
@@ -136,7 +144,7 @@ func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 func (g *Group) give(w *Window, c *consumer, n int, now int64) int {
 	if c.stamp != g.stamp {
 		c.stamp, c.out = g.stamp, len(g.outs)
-		g.extend()
+		g.addAssignment()
 		out := &g.outs[c.out]
 		out.Consumer = c.Consumer
 		out.Runs = out.Runs[:0]
@@ -165,8 +173,8 @@ func (g *Group) give(w *Window, c *consumer, n int, now int64) int {
 // keepRuns is the largest capacity of Assignment.Runs that is kept for reuse.
 const keepRuns = 1024
 
-// begin starts a step, which is one call of Pump, Acquire or AcquireFrom, with an empty result.
-func (g *Group) begin() {
+// beginStep starts a step, which is one call of Pump, Acquire or AcquireFrom, with an empty result.
+func (g *Group) beginStep() {
 	for i := range g.outs {
 		if cap(g.outs[i].Runs) > keepRuns {
 			g.outs[i].Runs = nil
@@ -178,8 +186,8 @@ func (g *Group) begin() {
 	g.finishDraining()
 }
 
-// extend adds an Assignment to outs, and reuses the memory of an earlier Assignment if it can.
-func (g *Group) extend() {
+// addAssignment adds an Assignment to outs, and reuses the memory of an earlier Assignment if it can.
+func (g *Group) addAssignment() {
 	if n := len(g.outs); n < cap(g.outs) {
 		g.outs = g.outs[:n+1]
 		return
@@ -206,7 +214,7 @@ func (g *Group) rotate(w *Window) {
 // apply, so Acquire may return nothing although records are available. The result is valid until the next Pump or
 // Acquire.
 func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
-	g.begin()
+	g.beginStep()
 	c := g.byID[id]
 	if c == nil {
 		return nil, ErrNoConsumer
@@ -216,7 +224,7 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	}
 
 	if len(g.ready) == 0 {
-		g.await(n)
+		g.reserveForAcquire(n)
 	}
 	g.releaseWithheld()
 	g.pull(c, n, now)
@@ -244,9 +252,9 @@ func (g *Group) pull(c *consumer, n int, now int64) {
 	}
 }
 
-// await reports demand for n more records to blocked windows, so that one commit serves
+// reserveForAcquire reports demand for n more records to blocked windows, so that one commit serves
 // all waiters.
-func (g *Group) await(n int) {
+func (g *Group) reserveForAcquire(n int) {
 	for _, w := range g.windows {
 		if w.Blocked() {
 			w.queue(n)
@@ -256,7 +264,7 @@ func (g *Group) await(n int) {
 
 // AcquireFrom delivers up to n records of one partition to a consumer, under the same rules as Acquire.
 func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([]Run, error) {
-	g.begin()
+	g.beginStep()
 	c, w := g.byID[id], g.Window(partition)
 	switch {
 	case c == nil:

@@ -40,8 +40,8 @@ func (g *Group) awaitRefill(c *consumer, now int64) {
 	}
 }
 
-// endRefills removes the waits that are over or have timed out.
-func (g *Group) endRefills(now int64) {
+// endRefillWaits removes the waits that are over or have timed out.
+func (g *Group) endRefillWaits(now int64) {
 	g.refilling = slices.DeleteFunc(g.refilling, func(c *consumer) bool {
 		r := &c.refill
 		r.waited += now - r.since
@@ -50,8 +50,9 @@ func (g *Group) endRefills(now int64) {
 	})
 }
 
-// hasTaker reports whether a consumer has credit and need not wait for the refill of a consumer with a higher priority.
-func (g *Group) hasTaker() bool {
+// hasReadyConsumer reports whether a consumer has credit and need not wait for the refill of a consumer with a higher
+// priority.
+func (g *Group) hasReadyConsumer() bool {
 	if len(g.rings) == 0 {
 		return false
 	}

@@ -78,12 +78,15 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 		a.Acquisition = f.acquisition
 	}
 
+	// The ack changes the in-flight state at once. Only some outcomes also change the replicated state, and only for
+	// those does the caller get a ticket to wait for.
 	f.wrote = false
 	n := w.settleHeld(h, &a, now)
 	if n == 0 {
 		return Settled{}, ErrStale
 	}
 
+	// A window without available records has left the ready queue, and a requeued record must bring it back.
 	if a.Outcome == Release || a.Outcome.fails() || a.Outcome == Cancel || a.Outcome == PutBack {
 		w.wake()
 	}
@@ -111,8 +114,8 @@ func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
 	return n
 }
 
-// mine returns the mask of the page's records that h holds and that the Ack applies to.
-func (p *page) mine(h *holder, a *Ack) (mine uint32) {
+// ackedMask returns the mask of the page's records that h holds and that the Ack applies to.
+func (p *page) ackedMask(h *holder, a *Ack) (mine uint32) {
 	for todo := p.held & p.mask(a.First, a.Last); todo != 0; todo &= todo - 1 {
 		i := bits.TrailingZeros32(todo)
 		if s := &p.slots[i]; s.consumer == h.Consumer && s.acquisition <= a.Acquisition {
@@ -125,7 +128,7 @@ func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 // settlePage settles h's records in one page, which may free the page.
 func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 	f := w.inFlight
-	mine := p.mine(h, a)
+	mine := p.ackedMask(h, a)
 	if mine == 0 {
 		return 0
 	}
@@ -230,6 +233,8 @@ func (w *Window) markDead(d Dead) {
 func (w *Window) requeue(p *page, i int, how Outcome, last bool, due int64) {
 	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
+
+	// The count of failures is replicated, so that a failover does not let a record exceed its delivery limit.
 	counted := how.fails() && (how != Nack || !f.policy.Retry.Enabled())
 	if counted && f.policy.CountsFailures() {
 		s.failed = bump(s.failed)

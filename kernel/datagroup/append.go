@@ -180,6 +180,8 @@ func (g *group) awaitRoom() <-chan struct{} {
 
 // Append implements Group.
 func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
+	// If only this node can lead the group, no failover can leave the append in doubt. It then needs neither a number
+	// nor a copy.
 	g.calls.RLock()
 	if l := g.directLeader(); l != nil && !a.Sequence.isBroken() && g.moved(a.Targets) == nil {
 		if err := l.Append(a, done, token); !notApplied(err) {
@@ -189,6 +191,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	g.calls.RUnlock()
 
+	// The append may have to be sent again after the caller has reused its buffers, so the queue keeps a copy.
 	e := &entry{
 		targets:  a.Targets,
 		done:     done,
@@ -227,12 +230,13 @@ func (g *group) enqueue(e *entry) error {
 	}
 
 	q.entries = append(q.entries, e)
-	g.queued(e.size, e.queued)
+	g.wakeSender(e.size, e.queued)
 	return nil
 }
 
-// queued accounts for entries that were added to the queue, and starts or wakes the send goroutine. The caller holds mu.
-func (g *group) queued(bytes int, now time.Time) {
+// wakeSender accounts for entries that were added to the queue, and starts or wakes the send goroutine. The caller
+// holds mu.
+func (g *group) wakeSender(bytes int, now time.Time) {
 	q := &g.queue
 	if q.bytes == 0 {
 		q.progress = now
@@ -256,12 +260,17 @@ func (g *group) send() {
 		served time.Time // when a stream ended on which a leader had answered
 	)
 	for {
+		// The channel is taken before the attempt, so that a change of leader during the attempt is not missed.
 		located := c.cfg.Router.Changed()
-		g.failEnded()
+
+		// No stream is open now, so entries that the next leader must not get can be removed from the queue.
+		g.failEndedProcesses()
 		g.failBrokenSequences()
 		g.reroute()
 
 		g.mu.Lock()
+
+		// Direct calls may resume only when the queue is empty, or they would overtake its entries.
 		if len(g.queue.entries) == 0 {
 			g.queue.entries, g.queue.sending = nil, false
 			g.direct.Store(g.admitting())
@@ -271,6 +280,8 @@ func (g *group) send() {
 		s, changed := g.admitting(), g.changed.Wait()
 		g.mu.Unlock()
 
+		// A leader that has answered restarts the wait for a leader, so that appends fail only if none has been
+		// reachable for that whole time.
 		stream, err := g.openAppends(s)
 		if err == nil {
 			err = stream.run()
@@ -328,9 +339,9 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 	g.reportUnanswered(list)
 }
 
-// failEnded fails the appends of this node's ended processes. The cluster treats the clients of such a process as
-// disconnected, so they may have published newer messages through another node. No stream may be open.
-func (g *group) failEnded() {
+// failEndedProcesses fails the appends of this node's ended processes. The cluster treats the clients of such a process
+// as disconnected, so they may have published newer messages through another node. No stream may be open.
+func (g *group) failEndedProcesses() {
 	var last time.Time
 	g.mu.Lock()
 	for _, e := range g.queue.entries {

@@ -277,7 +277,7 @@ func (g *group) insert(list []*entry) {
 	for _, e := range list {
 		size += e.size
 	}
-	g.queued(size, time.Now())
+	g.wakeSender(size, time.Now())
 }
 
 // collect takes the entries that other groups have queued for this one before a split. It returns false

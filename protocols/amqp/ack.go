@@ -32,6 +32,7 @@ func requeueOrReject(requeue bool, how kernel.Outcome) kernel.Outcome {
 
 // settle settles the delivery with the given tag, or all deliveries up to that tag if multiple is set.
 func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
+	// In a transaction, an ack takes effect only at the commit.
 	if ch.tx != nil {
 		if !ch.tx.addAcks(tag, multiple, how) {
 			return unknownTag(tag)
@@ -40,6 +41,7 @@ func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
 	}
 
 	if !multiple {
+		// Deliveries are added to unacked on other goroutines, under the lock of the output.
 		out := ch.c.out
 		out.Lock()
 		e, ok := ch.unacked.remove(tag)
@@ -143,6 +145,7 @@ func (c *conn) flushSettles() {
 		leave := cons.shouldLeave()
 		out.Unlock()
 
+		// Leaving requeues what a consumer holds, so a cancelled consumer stays until its last delivery is settled.
 		if leave {
 			cons.handle.Leave()
 		}

@@ -155,8 +155,8 @@ func (r *readRouter) wayBack(placed *groupView) int32 {
 	return noReplica
 }
 
-// sendAway makes the response name another replica in place of records.
-func (p *fetchPart) sendAway() {
+// redirect makes the response name another replica in place of records.
+func (p *fetchPart) redirect() {
 	p.preferred = p.route.other
 	if p.route.follower {
 		p.code = kerr.NotLeaderForPartition.Code

@@ -64,6 +64,9 @@ func (w *WAL) submit(r *request) error {
 		w.mu.Unlock()
 		return ErrClosed
 	}
+
+	// The log has no writer goroutine. A caller that finds it idle becomes the writer, which saves a switch of
+	// goroutines. Callers that arrive meanwhile wait, and one of them then writes their requests with a single sync.
 	w.queue = append(w.queue, r)
 	lead := !w.busy
 	w.busy = true
@@ -85,6 +88,7 @@ func (w *WAL) runRound() {
 	}
 	w.mu.Unlock()
 
+	// The write runs without mu, so that the requests of the next round can queue up during the sync.
 	deferred := batch[0].deferred
 	if err != nil {
 		for _, r := range batch {
@@ -154,9 +158,9 @@ func (w *WAL) write(batch []*request) {
 	defer w.endWrite(w.beginWrite(), w.unsyncedBytes()+total, batch[0].deferred)
 
 	target, err := w.fileFor(total, accepted)
-	if full(err) {
+	if isOutOfRoom(err) {
 		// Votes and truncations may still use the reserve of the current file.
-		accepted, total = w.round.refuse(accepted, err)
+		accepted, total = w.round.refuseEntries(accepted, err)
 		if len(accepted) == 0 {
 			return
 		}
@@ -164,7 +168,7 @@ func (w *WAL) write(batch []*request) {
 	}
 
 	if err != nil {
-		if !full(err) && !errors.Is(err, ErrFailed) {
+		if !isOutOfRoom(err) && !errors.Is(err, ErrFailed) {
 			err = w.fail(err)
 		}
 		w.round.refuseAll(accepted, err)
@@ -179,6 +183,8 @@ func (w *WAL) write(batch []*request) {
 		w.round.add(r)
 	}
 
+	// After a failed write or sync, the content of the file is unknown, and a second sync could succeed without having
+	// written it. The whole log therefore fails.
 	if err := w.flush(target, accepted); err != nil {
 		if target != w.cur {
 			_ = target.release()
@@ -189,9 +195,9 @@ func (w *WAL) write(batch []*request) {
 	w.publish(target, accepted)
 }
 
-// full reports whether a new file could not be created for lack of space or file
+// isOutOfRoom reports whether a new file could not be created for lack of space or file
 // descriptors. Unlike a failed write or sync, this is recoverable.
-func full(err error) bool {
+func isOutOfRoom(err error) bool {
 	return (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && !errors.Is(err, ErrFailed)
 }
 
@@ -202,6 +208,8 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 		return nil, err
 	}
 
+	// Entries must leave the end of the file free. On a full disk, that reserve takes the votes, and the truncations
+	// that free space.
 	cur, reserve := w.cur, int64(0)
 	for _, r := range accepted {
 		if !r.control() {
@@ -343,8 +351,8 @@ func (r *round) accept(batch []*request) (accepted []*request, total int64) {
 	return r.accepted, total
 }
 
-// refuse fails the entries and keeps the control requests.
-func (r *round) refuse(accepted []*request, err error) (rest []*request, total int64) {
+// refuseEntries fails the entries and keeps the control requests.
+func (r *round) refuseEntries(accepted []*request, err error) (rest []*request, total int64) {
 	rest = accepted[:0]
 	for _, q := range accepted {
 		if q.control() {

@@ -62,7 +62,7 @@ func (w *WAL) reclaimFrom(files int) error {
 			return nil
 		}
 		if err := w.copyForward(oldest); err != nil {
-			if full(err) {
+			if isOutOfRoom(err) {
 				return nil // the next call retries
 			}
 			return err

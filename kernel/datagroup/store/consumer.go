@@ -293,9 +293,9 @@ func (s *shard) joinPrefetch(c *Consumer, pool *kernel.SharedPrefetch) {
 	}
 }
 
-// credited accounts for granted or withdrawn credit. A woken consumer that cannot be
+// applySharedCredit accounts for granted or withdrawn credit. A woken consumer that cannot be
 // served yields to the others.
-func (s *shard) credited(c *Consumer, credit int) {
+func (s *shard) applySharedCredit(c *Consumer, credit int) {
 	sg := c.share
 	c.remaining += credit
 	if c.remaining < 0 {
@@ -308,9 +308,9 @@ func (s *shard) credited(c *Consumer, credit int) {
 	}
 }
 
-// lend grants the group the available units, shared evenly among consumers of equal
-// priority.
-func (s *shard) lend(sg *shareGroup) {
+// grantSharedPrefetch grants consumers credit for one turn of their group, from the prefetch limits that they share
+// with other consumers. Consumers of equal priority get equal parts.
+func (s *shard) grantSharedPrefetch(sg *shareGroup) {
 	if len(sg.prefetchers) == 0 {
 		return
 	}
@@ -370,8 +370,9 @@ func (c *Consumer) updateRoom() {
 	}
 }
 
-// repay returns unused units and queues consumers that need more.
-func (s *shard) repay(sg *shareGroup) {
+// returnUnusedPrefetch takes back the credit from grantSharedPrefetch that was not used. Consumers that need more
+// wait for their next turn at the shared limit.
+func (s *shard) returnUnusedPrefetch(sg *shareGroup) {
 	for _, c := range sg.prefetchers {
 		if left := sg.group.Credit(c.id); left > 0 {
 			sg.group.Grant(c.id, -left) //nolint:errcheck // the consumer is known to the group

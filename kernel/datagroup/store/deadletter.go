@@ -443,7 +443,7 @@ func (s *shard) beginFinalDeadLetters(sg *shareGroup, over chan struct{}) {
 	}
 	sg.deadLetterWaiters = append(sg.deadLetterWaiters, over)
 	sg.postponed = false // do not wait for the next tick
-	s.touch(sg)
+	s.markChanged(sg)
 }
 
 // endFinalDeadLetters removes a FlushDeadLetters waiter.

@@ -7,13 +7,13 @@ import "github.com/trivium-mq/trivium/storage/invariants"
 
 // checkStep checks the share groups that a step has changed, and the shard's lists.
 func (s *shard) checkStep() {
-	for _, sg := range s.touched {
+	for _, sg := range s.changedGroups {
 		if !sg.gone && invariants.Sample(len(sg.windows)) {
 			s.checkWindows(sg)
 		}
 	}
 
-	checkList("changed groups", s.touched, func(sg *shareGroup) bool { return sg.touched })
+	checkList("changed groups", s.changedGroups, func(sg *shareGroup) bool { return sg.changed })
 	checkList("run queue", s.runQueue, func(sg *shareGroup) bool { return sg.queued })
 	checkList("groups with work for the next tick", s.withTickWork, func(sg *shareGroup) bool { return sg.tickWork != 0 })
 }

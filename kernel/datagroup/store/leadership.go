@@ -245,8 +245,8 @@ func (s *shard) cancelDelivery(sg *shareGroup, c *Consumer, runs []sharegroup.Ru
 	}
 }
 
-// resume serves the acquires that waited for the lease.
-func (s *shard) resume() {
+// serveHeldAcquires serves the acquires that waited for the lease.
+func (s *shard) serveHeldAcquires() {
 	held := s.held
 	s.held = nil
 	for _, a := range held {

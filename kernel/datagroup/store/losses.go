@@ -430,7 +430,7 @@ func (l *Losses) archive(loss log.Loss) (counted bool, err error) {
 				s.countDiscarded(sg, kernel.DiscardLost, w.Unsettled(r.Last+1)-w.Unsettled(r.First))
 				w.Hole(r.First, r.Last)
 			}
-			s.touch(sg)
+			s.markChanged(sg)
 		}
 		s.collect()
 	})

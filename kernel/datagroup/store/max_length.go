@@ -185,8 +185,8 @@ func (p *proposer) checkRoom(set *TargetSet, n, bytes int64) error {
 	return nil
 }
 
-// enter counts an accepted publish against its guards. The mutex must be held.
-func (p *proposer) enter(set *TargetSet, pr *proposal, n, bytes int64) {
+// countAgainstLimits counts an accepted publish against its guards. The mutex must be held.
+func (p *proposer) countAgainstLimits(set *TargetSet, pr *proposal, n, bytes int64) {
 	for _, t := range set.tails {
 		for _, g := range t.guards {
 			g.pending += n

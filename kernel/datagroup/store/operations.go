@@ -149,7 +149,7 @@ func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64) (n int64
 	}
 	sg.stat.retries.reset()
 
-	s.touch(sg)
+	s.markChanged(sg)
 	s.collect()
 	return n, nil
 }

@@ -135,7 +135,7 @@ func (p *proposer) appendBatch(set *TargetSet, e *EncodedBatch, done kernel.Comp
 	}
 
 	pending := p.entryFor(len(raw))
-	p.enter(set, pending.proposal, n, size)
+	p.countAgainstLimits(set, pending.proposal, n, size)
 	b := pending.open(set, p.newBatch())
 	b.set = nil // nothing joins it
 	if i := slices.Index(b.targets, first); i > 0 {
@@ -319,6 +319,8 @@ func (p *proposer) SendDue() {
 			p.mu.Unlock()
 			return
 		}
+
+		// The entry is encoded and proposed without mu, so that publishers can fill the next one meanwhile.
 		e := p.take()
 		h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: e.proposal.counter, Term: e.proposal.term}
 		p.mu.Unlock()
@@ -374,6 +376,8 @@ func (p *proposer) failed(counter uint64, cause error) {
 		return
 	}
 
+	// A publisher that is told "not applied" sends its message again, so that answer must be certain. After any other
+	// error a later leader may still commit the entry, and the proposal waits for the state machine.
 	p.running--
 	if errors.Is(cause, raftgroup.ErrNotApplied) {
 		p.remove(pr)
@@ -398,7 +402,7 @@ func (p *proposer) failed(counter uint64, cause error) {
 // caller holds mu.
 func (p *proposer) markNotApplied(pr *proposal) {
 	if pr.term == p.term && len(pr.settles) > 0 {
-		p.retry(pr)
+		p.requeueSettlements(pr)
 	}
 	pr.Err = errNotApplied
 }
@@ -608,6 +612,8 @@ func (p *proposer) append(pub *publication, most int) error {
 		size += n
 	}
 
+	// The checks and the addition share one critical section. Otherwise two publishers could both take the last place
+	// in a queue with a length limit.
 	p.mu.Lock()
 	if err := p.admitAppend(pub.done, pub.key.UsesReserve); err != nil {
 		p.mu.Unlock()
@@ -620,6 +626,8 @@ func (p *proposer) append(pub *publication, most int) error {
 		}
 	}
 
+	// Adding content makes an entry urgent. If the publisher has announced more, the entry gets its earlier urgency
+	// back below, so that a burst of publishes shares one commit.
 	e := p.entryFor(size)
 	urgent := e.urgent || !pub.more
 	if pub.set != nil {
@@ -664,7 +672,7 @@ func (p *proposer) addRecord(e *pendingEntry, pub *publication) {
 	before := b.builder.Size()
 	delta := b.builder.Append(pub.r)
 	b.flag(pub.r)
-	p.enter(pub.set, e.proposal, 1, int64(len(pub.r.Value)))
+	p.countAgainstLimits(pub.set, e.proposal, 1, int64(len(pub.r.Value)))
 	p.added(e, b.builder.Size()-before+extra)
 	e.addCompletion(pub.done, pub.token, b, delta, pub.command != nil)
 }

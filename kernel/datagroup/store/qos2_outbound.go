@@ -170,7 +170,7 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 	}
 
 	s.changes = changes
-	s.touch(sg)
+	s.markChanged(sg)
 	if n == 0 {
 		return
 	}
@@ -259,7 +259,7 @@ func (s *shard) closeSessionHolder(sg *shareGroup, session string) {
 		sg.group.Exact()
 	}
 	s.queue(sg)
-	s.touch(sg)
+	s.markChanged(sg)
 }
 
 // reacquireBound gives bound records to their holders at the start of a term.

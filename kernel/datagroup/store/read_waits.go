@@ -97,7 +97,7 @@ func (r *readWaits) resume(ready <-chan struct{}) {
 				}
 			}
 			t.shard.queue(sg)
-			t.shard.retry(sg)
+			t.shard.serveParkedAcquires(sg)
 		}
 	}
 }

@@ -143,7 +143,7 @@ func (s *shard) reserveUnclaimed(sg *shareGroup) {
 			}
 		}
 	}
-	s.touch(sg)
+	s.markChanged(sg)
 	s.resumeIfClaimed(sg)
 }
 
@@ -156,11 +156,11 @@ func (s *shard) resumeUnclaimed(sg *shareGroup) {
 	}
 	if reserver != 0 {
 		_, _ = sg.group.Leave(reserver, false) // it has joined
-		s.touch(sg)
+		s.markChanged(sg)
 	}
 	sg.group.SetPolicy(sg.policy)
 	s.queue(sg)
-	s.retry(sg)
+	s.serveParkedAcquires(sg)
 }
 
 // EndClaims ends the claim period of a term. Unclaimed records become available, and later claims are refused. It does
@@ -199,7 +199,7 @@ func (c *Consumer) Reclaim(records []kernel.RecordID) []bool {
 				held[i] = sg.group.Reclaim(c.id, at.Partition, at.Offset)
 			}
 		}
-		s.touch(sg)
+		s.markChanged(sg)
 		s.resumeIfClaimed(sg)
 	})
 	return held
@@ -223,6 +223,6 @@ func (s *shard) resumeIfClaimed(sg *shareGroup) {
 	if sg.withheld && !sg.group.Unclaimed() {
 		sg.withheld = false
 		s.queue(sg)
-		s.retry(sg)
+		s.serveParkedAcquires(sg)
 	}
 }

@@ -396,7 +396,7 @@ func (rep *Replica) Count(id ShareGroupID) (ready, held int64, consumers int) {
 	s.call(func() { // earlier acks are processed first
 		if !sg.gone {
 			sg.extend()
-			s.touch(sg)
+			s.markChanged(sg)
 			if sg.enforced {
 				s.enforceLimits(sg)
 			}

@@ -300,7 +300,7 @@ func (s *shard) trimmed(p *partition, start int64) {
 				s.countDiscarded(sg, kernel.DiscardRetention, w.Unsettled(start))
 			}
 			w.TrimTo(start)
-			s.touch(sg)
+			s.markChanged(sg)
 		}
 	}
 }
@@ -555,9 +555,9 @@ func (p *proposer) trim(term uint64, cuts []trimRequest) (left []trimRequest) {
 	return left
 }
 
-// retry adds a rejected proposal's settlements to the open entry. Trims are dropped,
+// requeueSettlements adds a rejected proposal's settlements to the open entry. Trims are dropped,
 // because changes may have overtaken them.
-func (p *proposer) retry(pr *proposal) {
+func (p *proposer) requeueSettlements(pr *proposal) {
 	e := p.entryFor(len(pr.settles))
 	e.settles = append(e.settles, pr.settles...)
 	e.size += len(pr.settles)

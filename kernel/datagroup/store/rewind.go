@@ -145,7 +145,7 @@ func (s *shard) rewind(sg *shareGroup, to map[int32]int64) (want []uint64, moved
 
 	s.activate(sg)
 	sg.extend()
-	s.touch(sg)
+	s.markChanged(sg)
 	s.collect()
 
 	var section []byte

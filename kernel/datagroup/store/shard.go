@@ -68,17 +68,17 @@ type shard struct {
 
 	events eventQueue
 
-	term         uint64 // 0 while not leading
-	topics       []*topic
-	runQueue     []*shareGroup // groups with records to deliver
-	spare        []*shareGroup
-	touched      []*shareGroup
-	withTickWork []*shareGroup // groups whose tickWork is not empty
-	trims        []*partition  // partitions whose ack floors have moved
-	readWaits    readWaits
-	ticks        uint64
-	dues         dueHeap
-	deadLetters  *deadLetterWorker
+	term          uint64 // 0 while not leading
+	topics        []*topic
+	runQueue      []*shareGroup // groups with records to deliver
+	spare         []*shareGroup
+	changedGroups []*shareGroup // see markChanged
+	withTickWork  []*shareGroup // groups whose tickWork is not empty
+	trims         []*partition  // partitions whose ack floors have moved
+	readWaits     readWaits
+	ticks         uint64
+	dues          dueHeap
+	deadLetters   *deadLetterWorker
 
 	qos2Ops []byte     // this step's QoS 2 operations
 	waits   []qos2Wait // consumers to notify of their commit
@@ -246,17 +246,18 @@ func (s *shard) drainEvents(now int64) bool {
 	return len(events)+len(consumers) > 0
 }
 
-// touch notes that a share group has changed in this step.
-func (s *shard) touch(sg *shareGroup) {
-	if !sg.touched {
-		sg.touched = true
-		s.touched = append(s.touched, sg)
+// markChanged notes that a share group has changed in this step, so that collect proposes its settlements and
+// publishes its statistics.
+func (s *shard) markChanged(sg *shareGroup) {
+	if !sg.changed {
+		sg.changed = true
+		s.changedGroups = append(s.changedGroups, sg)
 	}
 }
 
 // queue adds a group to the run queue.
 func (s *shard) queue(sg *shareGroup) {
-	s.touch(sg)
+	s.markChanged(sg)
 	if !sg.queued && !sg.readFailed && sg.active && !s.finished {
 		sg.queued = true
 		s.runQueue = append(s.runQueue, sg)
@@ -283,10 +284,11 @@ func (s *shard) processRequests(c *Consumer, now int64) {
 	}
 	c.applyCapacity(capacity)
 	if c.units != nil {
-		s.credited(c, credit)
+		s.applySharedCredit(c, credit)
 		return
 	}
 
+	// A consumer may withdraw credit that the group has already used. The difference is taken from its next grant.
 	if left := sg.group.Credit(c.id) + credit; left < 0 {
 		c.addDebt(-left)
 	}
@@ -349,13 +351,14 @@ func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
 
 // serve delivers for the queued groups in round-robin order.
 func (s *shard) serve(now int64) {
+	// Without the lease, another node may already lead and deliver the same records.
 	line := s.runQueue
 	idle := len(line) == 0 && len(s.held) == 0
 	if idle || !s.hasLease() {
 		return
 	}
 
-	s.resume()
+	s.serveHeldAcquires()
 	n := min(len(line), pumpShares)
 	s.runQueue = append(s.spare[:0], line[n:]...)
 
@@ -372,36 +375,52 @@ func (s *shard) serve(now int64) {
 	s.spare = line[:0]
 }
 
-// pump delivers records of one share group.
+// pump gives one share group its turn: it assigns up to pumpBudget records to consumers, and delivers them.
 func (s *shard) pump(sg *shareGroup, now int64) {
+	// The share group does no I/O, so it must first be told which records it may deliver: the retries that are due,
+	// and the priorities and keys of new records. A parked Acquire call may have waited for just those priorities or
+	// keys.
 	s.releaseRetries(sg)
-	if s.rank(sg) || s.readKeys(sg) {
-		s.retry(sg)
+	if s.indexPriorities(sg) || s.readKeys(sg) {
+		s.serveParkedAcquires(sg)
 	}
-	if sg.withheld || sg.deadLetterCapacity() == 0 { // resumes when the claims end or a dead-letter batch completes
-		s.touch(sg)
+
+	// After a failover, consumers must claim the records that they hold before others can get them. Delivery also
+	// stops while too many dead letters are pending, because it could produce more. The group is queued again when the
+	// claims end or a batch of dead letters completes.
+	if sg.withheld || sg.deadLetterCapacity() == 0 {
+		s.markChanged(sg)
 		return
 	}
 
+	// A consumer may share its prefetch limit with consumers of other queues. It takes credit from that limit only for
+	// this turn, and returns the rest, so that an empty queue cannot keep credit that another queue needs.
 	active := sg.group.Active()
-	s.lend(sg)
+	s.grantSharedPrefetch(sg)
 	outs, more := sg.group.Pump(now, pumpBudget)
 	for i := range outs {
 		s.deliver(sg, sg.consumers[outs[i].Consumer], outs[i].Runs, now)
 	}
 
-	s.repay(sg)
+	s.returnUnusedPrefetch(sg)
+
+	// A fetch may collect the records of several turns, so it needs to know whether another turn follows.
 	s.serveFetches(sg, more, now)
+
+	// The group may be waiting for credit that never comes. No event would end that wait, so a tick does.
 	if sg.group.AwaitsRefill() || (sg.enforced && sg.group.AwaitsCredit()) {
 		s.atNextTick(sg, endRefillWait)
 	}
 	if len(outs) > 0 {
 		s.releaseBuffers(sg)
 	}
-	if more || sg.needsKeys() || sg.group.Active() != active { // a new active consumer may need shared prefetch
+
+	// A group with work left goes to the end of the run queue, so that the others get their turns. A new single active
+	// consumer needs a turn too, because it got no shared prefetch in this one.
+	if more || sg.needsKeys() || sg.group.Active() != active {
 		s.queue(sg)
 	}
-	s.touch(sg)
+	s.markChanged(sg)
 }
 
 // collect proposes the changed groups' settlements and publishes their statistics.
@@ -409,8 +428,8 @@ func (s *shard) collect() {
 	if invariants.Enabled {
 		s.checkStep()
 	}
-	for _, sg := range s.touched {
-		sg.touched = false
+	for _, sg := range s.changedGroups {
+		sg.changed = false
 		if sg.gone {
 			continue
 		}
@@ -428,8 +447,10 @@ func (s *shard) collect() {
 		sg.publish()
 	}
 
-	clear(s.touched)
-	s.touched = s.touched[:0]
+	clear(s.changedGroups)
+	s.changedGroups = s.changedGroups[:0]
+
+	// The changes of all groups reach the proposer together, so that they can share one Raft entry.
 	s.commitQoS2()
 	s.commitTrims()
 	if len(s.section) > 0 || s.urgent {
@@ -500,7 +521,7 @@ func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 		s.floorMoved(w.part)
 	}
 	s.queue(sg)
-	s.retry(sg)
+	s.serveParkedAcquires(sg)
 	return nil
 }
 
@@ -559,7 +580,7 @@ func (s *shard) addWindow(sg *shareGroup, w *window) {
 	}
 	s.updateEnforcement(sg)
 	s.guard(sg)
-	s.touch(sg)
+	s.markChanged(sg)
 }
 
 // dropShare ends a share group for good.
@@ -699,10 +720,10 @@ func (s *shard) stepDown(reason error) {
 				w.reservedTo = 0
 				w.keyCursor = nil
 			}
-			s.touch(sg)
+			s.markChanged(sg)
 		}
 	}
-	s.resume() // fails the waiting acquires
+	s.serveHeldAcquires() // fails the waiting acquires
 }
 
 // join adds a consumer.

@@ -221,6 +221,6 @@ func (s *shard) dropPartition(p *partition) {
 		windows := slices.DeleteFunc(slices.Clone(sg.windows), func(w *window) bool { return w.part == p })
 		sg.windows = windows
 		sg.stat.windows.Store(&windows)
-		s.touch(sg)
+		s.markChanged(sg)
 	}
 }

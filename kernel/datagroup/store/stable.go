@@ -58,7 +58,7 @@ func (s *shard) applyOutcomes(p *partition, o *fsm.Outcomes, stabilized int64) {
 		w.exclude(from)
 		sg.publish()
 		s.queue(sg)
-		s.retry(sg)
+		s.serveParkedAcquires(sg)
 	}
 	p.topic.Unstable.Add(-stabilized)
 	s.floorMoved(p)

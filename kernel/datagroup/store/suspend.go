@@ -67,6 +67,6 @@ func (s *shard) succeed(
 	if stopped {
 		sg.group.Stop(old.id) //nolint:errcheck // the consumer is known to the group
 	}
-	s.touch(sg)
+	s.markChanged(sg)
 	return s.addConsumer(sg, old.id, opt, to), nil
 }

@@ -290,7 +290,7 @@ func (s *shard) expireDue() bool {
 		sg := s.dues.list[0]
 		s.dues.remove(sg)
 		s.releaseRetries(sg)
-		s.touch(sg)
+		s.markChanged(sg)
 		any = true
 	}
 	return any

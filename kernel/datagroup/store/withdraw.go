@@ -32,7 +32,7 @@ func (rep *Replica) Withdraw(ctx context.Context, id ShareGroupID, records []ker
 				w.Withdraw(r.Offset)
 			}
 		}
-		s.touch(sg)
+		s.markChanged(sg)
 		s.collect()
 		committed, refused = s.prop.commandIn(s.term, fsm.BarrierCommand())
 	})

@@ -63,7 +63,7 @@ func (l ReachedLog) Readable(msg *Message, r Reader) bool {
 // AddLogSubscribers adds to m the MQTT subscriptions to the name of a log's topic, as a binding to
 // that topic would.
 func (t *Table) AddLogSubscribers(m *Match, l ReachedLog, topic *Topic, msg *Message) {
-	if !topic.Isolated && !msg.forged() {
+	if !topic.Isolated && !msg.forgesSystemKey() {
 		t.subscribersOf(m, topic, msg, l.sender)
 	}
 }

@@ -101,8 +101,8 @@ func (m *Message) misses(t *Topic) bool {
 	return (m.Mandatory && !t.TakesMandatory()) || (m.DeadLetter && t.OnlyHistory) || t.CollectsFilter()
 }
 
-// barred reports whether MQTT rules keep the message out of kernel.ExchangeTopic.
-func (m *Message) barred() bool {
+// deniedByMQTTRules reports whether MQTT rules keep the message out of kernel.ExchangeTopic.
+func (m *Message) deniedByMQTTRules() bool {
 	if m.name != "" || m.Sender == nil {
 		return false
 	}
@@ -325,10 +325,12 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	msg.Key = kernel.KeyOfName(name)
 	msg.More = nil
 	msg.name = name
-	if msg.forged() {
+	if msg.forgesSystemKey() {
 		return
 	}
 
+	// An MQTT topic has three kinds of destination: the queue or Kafka topic of that name, the bindings of
+	// kernel.ExchangeTopic, and the subscriptions. A topic that is reached in several ways is listed once.
 	if topic, ok := t.topics.Get(name); ok {
 		m.enterByName(topic, msg)
 	}
@@ -337,7 +339,7 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 		m.work = append(m.work, e)
 		t.traverse(m, msg)
 	}
-	t.filtered(m, name, false)
+	t.addSubscriptions(m, name, false)
 }
 
 // follow matches a message to an exchange and to those it leads to, and to the
@@ -351,7 +353,7 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	}
 
 	topics, _ := t.exchanges.Get(kernel.ExchangeTopic)
-	if topics == nil || !m.exchanges.has(topics) || msg.forged() {
+	if topics == nil || !m.exchanges.has(topics) || msg.forgesSystemKey() {
 		return
 	}
 	defer msg.setSender(msg.Sender)
@@ -373,7 +375,7 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 			// Its subscribers get the message from this exchange, and must not get it twice.
 			m.Forward = slices.DeleteFunc(m.Forward, func(id kernel.TopicID) bool { return id == topic.ID })
 		}
-		t.filtered(m, name, msg.keys() > 1)
+		t.addSubscriptions(m, name, msg.keys() > 1)
 	}
 }
 
@@ -383,7 +385,7 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 	defer msg.setSender(msg.Sender)
 	var e *exchange
-	matched, forged := 0, msg.forged()
+	matched, forged := 0, msg.forgesSystemKey()
 	take := func(b *edge) {
 		if msg.hides(e, b) {
 			return
@@ -434,7 +436,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 				continue
 			}
 			atTopic = msg.Sender
-			if msg.barred() || m.skipDeniedAsKey(e, msg) {
+			if msg.deniedByMQTTRules() || m.skipDeniedAsKey(e, msg) {
 				continue
 			}
 		}
@@ -453,6 +455,8 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 			}
 		}
 
+		// Some exchanges need more than the keys, such as the headers. The caller must then repeat the match with the
+		// whole message.
 		matched = 0
 		if !e.match(msg, take) {
 			m.Dynamic = true
@@ -518,7 +522,7 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 			m.addTopic(topic)
 		}
 		switch {
-		case msg.forged():
+		case msg.forgesSystemKey():
 		case !ok:
 			t.subscribers(m, msg.key(i), msg.Sender)
 		case topic.Visible():
@@ -592,9 +596,9 @@ func (m *Match) addTopic(topic *Topic) bool {
 	return true
 }
 
-// filtered adds all subscriptions that match an MQTT topic name. several is set if filtered is called for more than one
-// name. Only then can a subscription match twice, so only then are the additions recorded in m's sets.
-func (t *Table) filtered(m *Match, name string, several bool) {
+// addSubscriptions adds all subscriptions that match an MQTT topic name. several is set if it is called for more than
+// one name. Only then can a subscription match twice, so only then are the additions recorded in m's sets.
+func (t *Table) addSubscriptions(m *Match, name string, several bool) {
 	m.Trace.addName(name, false)
 	if topic, ok := t.linked.Get(name); ok {
 		m.addTopic(topic)

@@ -178,7 +178,7 @@ func (t *Table) traceSubscribers(trace *Trace, name string, from Sender) {
 	}
 
 	var all Match
-	t.filtered(&all, name, false)
+	t.addSubscriptions(&all, name, false)
 	reached := t.Subscribers(name, nil)
 	if len(all.Topics) > len(reached.Topics) || len(all.Live) > len(reached.Live) || len(all.Inboxes) > len(reached.Inboxes) {
 		trace.addSkip(SkipSubscribers, name)

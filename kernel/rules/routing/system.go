@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// forged reports whether a client's message has a reserved key. However it was routed, such
+// forgesSystemKey reports whether a client's message has a reserved key. However it was routed, such
 // a message passes neither through kernel.ExchangeTopic nor to MQTT subscribers.
-func (m *Message) forged() bool {
+func (m *Message) forgesSystemKey() bool {
 	return !m.System && (kernel.IsSystem(m.Key) || slices.ContainsFunc(m.More, kernel.IsSystem))
 }
 

@@ -49,7 +49,7 @@ func (t *Table) LocalSubscriptions(names []kernel.InboxName) []*Subscription {
 		if n.Plain {
 			t.subscribers(&m, n.Name, nil)
 		} else {
-			t.filtered(&m, n.Name, len(names) > 1)
+			t.addSubscriptions(&m, n.Name, len(names) > 1)
 		}
 	}
 	return slices.DeleteFunc(m.Live, func(s *Subscription) bool { return s.Feed == nil })

@@ -133,6 +133,7 @@ func (m *Machine) Apply(entries []raftgroup.Entry) {
 			break
 		}
 		if err := m.applyEntry(entries[i]); err != nil {
+			// Skipping a committed entry would make this replica differ from the others, so it applies no more.
 			m.broken = true
 			if m.proposal != nil { // it would otherwise never complete
 				m.proposal.outcome().Err = ErrUnknown
@@ -142,7 +143,8 @@ func (m *Machine) Apply(entries []raftgroup.Entry) {
 		}
 	}
 
-	m.post()
+	// Shards and publishers are woken once for all the entries, which costs less than once for each.
+	m.postResults()
 	flush := m.storage.Writer != nil && m.sinceFlush.Load() >= m.nextFlush
 	if flush {
 		m.nextFlush += m.FlushBytes / 4 // in case the command is lost
@@ -152,6 +154,8 @@ func (m *Machine) Apply(entries []raftgroup.Entry) {
 	if flush {
 		m.Proposer.RequestFlush()
 	}
+
+	// A small entry waits until the one before it is applied, so the next entry may be due now.
 	m.Proposer.SendDue()
 }
 
@@ -161,6 +165,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 		return err
 	}
 
+	// No entry of an earlier term can follow this one, so the proposer learns which of its entries are lost.
 	if e.Term > m.term {
 		m.term = e.Term
 		m.Proposer.Reached(e.Term)
@@ -169,8 +174,12 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	m.index = e.Index
 	m.body = nil
 	m.batches, m.dropped = 0, m.dropped[:0]
+
+	// The time comes from the entry and not from this node's clock, so that all replicas expire the same state.
 	m.advanceTime(r.Time)
 	m.DedupIDs.Sweep(m.time)
+
+	// Only the process that proposed the entry has publishers that wait for it. Elsewhere the proposal is nil.
 	m.proposal = m.Proposer.Take(r.Boot, r.Counter)
 	m.Metrics.Entries.Add(1)
 	m.Metrics.Bytes.Add(uint64(len(e.Data)))
@@ -180,6 +189,8 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 		return err
 	}
 
+	// A committed entry can be out of date: its appends may have been sent again, or their partitions may have moved
+	// to another data group. Every replica then skips the whole entry.
 	if !m.admitSenders() || m.precedesSplit() {
 		if m.proposal != nil {
 			m.Proposer.Reject(m.proposal)
@@ -204,7 +215,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	if m.proposal != nil {
 		m.complete()
 	}
-	m.startFiles()
+	m.startFlushOrCompaction()
 	return nil
 }
 
@@ -277,9 +288,11 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
 	}
 
+	// A repeated or fenced QoS 2 publish is stored nowhere. It still gets a result, because its publisher waits for
+	// one.
 	res := BatchResult{Base: -1}
 	name := m.key.ID
-	if ok, err := m.admitKey(); !ok {
+	if ok, err := m.admitPacketID(); !ok {
 		s.Targets = s.Targets[:0]
 		res.Err = err
 		m.dropped = append(m.dropped, m.batches)
@@ -396,8 +409,8 @@ func (m *Machine) touch(p *Partition) {
 	}
 }
 
-// post releases the events and the completed proposals, once per Apply.
-func (m *Machine) post() {
+// postResults releases the events and the completed proposals, once per Apply.
+func (m *Machine) postResults() {
 	for _, p := range m.touched {
 		p.touched = false
 		m.emit(p.topic, Event{Kind: EventExtended, Partition: p, Offset: p.expiring})

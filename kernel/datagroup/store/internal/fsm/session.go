@@ -188,9 +188,9 @@ func (m *Machine) updateSession(d *entry.Decoder) (res CommandResult) {
 	return res
 }
 
-// admitKey consumes the next batch's packet ID, if any, and records it. It returns false for
+// admitPacketID consumes the next batch's packet ID, if any, and records it. It returns false for
 // a duplicate, and also ErrFenced for a batch of another epoch.
-func (m *Machine) admitKey() (ok bool, err error) {
+func (m *Machine) admitPacketID() (ok bool, err error) {
 	key := m.key
 	m.key = kernel.IdempotencyKey{}
 	if key.Session == "" {

@@ -303,7 +303,7 @@ func (m *Machine) Load(sv *snapshot.State) error {
 	if m.split != nil && !m.split.Divided {
 		m.divide()
 	}
-	m.post()
+	m.postResults()
 	return nil
 }
 
