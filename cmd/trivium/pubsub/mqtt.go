@@ -123,13 +123,9 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		})
 		answered()
 
-		switch {
-		case reply == nil:
-		case reply.ReasonCode == packets.PubackQuotaExceeded:
+		if reply != nil && reply.ReasonCode == packets.PubackQuotaExceeded {
 			err = errors.New(
 				"the broker has blocked this publisher because of a quota or a full queue (0x97); see `trivium status`")
-		case err == nil && reply.ReasonCode >= 0x80: // the library reports this only for QoS 1
-			err = fmt.Errorf("the broker rejected the message with reason code %#x", reply.ReasonCode)
 		}
 		if err != nil {
 			return confirmed, c.explain(err)
