@@ -16,7 +16,6 @@ import (
 )
 
 func TestEveryExchangeTypeIsLoggedWithOrWithoutRoute(t *testing.T) {
-	t.Parallel()
 	for _, kind := range []string{"direct", "fanout", "topic", "headers", "x-consistent-hash", "x-modulus-hash", "x-random"} {
 		t.Run(kind, func(t *testing.T) {
 			a, ch := guest(t, shared), channel(t, shared)
@@ -31,7 +30,6 @@ func TestEveryExchangeTypeIsLoggedWithOrWithoutRoute(t *testing.T) {
 }
 
 func TestMandatoryMessageIsReturnedAndLoggedBeforeItsConfirm(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("direct", nil)
 	returns := ch.NotifyReturn(make(chan amqp.Return, 1))
@@ -54,7 +52,6 @@ func TestMandatoryMessageIsReturnedAndLoggedBeforeItsConfirm(t *testing.T) {
 }
 
 func TestAlternateAndBoundExchangesAreLoggedOnce(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	bound := a.logged("fanout", nil)
 	alternate := a.logged("fanout", nil)
@@ -72,7 +69,6 @@ func TestAlternateAndBoundExchangesAreLoggedOnce(t *testing.T) {
 }
 
 func TestDeadLetterIsLoggedOnceAcrossRetries(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("fanout", nil)
 	source := boundQueue(t, ch, "amq.direct", harness.Name("key"), amqp.Table{
@@ -91,7 +87,6 @@ func TestDeadLetterIsLoggedOnceAcrossRetries(t *testing.T) {
 }
 
 func TestDelayedMessageIsLoggedOnceAtPublish(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("x-delayed-message", object{"x-delayed-type": "fanout"})
 	next := a.logged("fanout", nil)
@@ -106,7 +101,6 @@ func TestDelayedMessageIsLoggedOnceAtPublish(t *testing.T) {
 }
 
 func TestMQTTPublishIsLoggedWithinTheUsersTopicPermissions(t *testing.T) {
-	t.Parallel()
 	a := guest(t, shared)
 	user := a.addUser(".*", ".*", ".*")
 	a.Must(t, "PUT", "topic-permissions/%2F/"+user.User,
@@ -136,7 +130,6 @@ func TestMQTTPublishIsLoggedWithinTheUsersTopicPermissions(t *testing.T) {
 }
 
 func TestSubscribersToTheTopicNameGetMessagesButAreNoRoute(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("direct", nil)
 	messages := make(chan mqtt.Message, 8)
@@ -159,7 +152,6 @@ func TestSubscribersToTheTopicNameGetMessagesButAreNoRoute(t *testing.T) {
 }
 
 func TestEmptyRoutingKeyUsesSeveralPartitions(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("fanout", nil)
 	a.Must(t, "PUT", logPath(x), object{"partitions": 3})
@@ -177,7 +169,6 @@ func TestEmptyRoutingKeyUsesSeveralPartitions(t *testing.T) {
 }
 
 func TestPermissionsAndNames(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := harness.Name("x")
 	a.Must(t, "PUT", "exchanges/%2F/"+x, object{"type": "fanout"})
@@ -212,7 +203,6 @@ func TestPermissionsAndNames(t *testing.T) {
 }
 
 func TestQueueOnTheTopicAndDeletions(t *testing.T) {
-	t.Parallel()
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("fanout", nil)
 	publish(t, ch, x, "k", "a")
@@ -235,7 +225,6 @@ func TestQueueOnTheTopicAndDeletions(t *testing.T) {
 }
 
 func TestCommandLineDefinitionsAndRestart(t *testing.T) {
-	t.Parallel()
 	a := guest(t, shared)
 	vhost := harness.Name("vhost")
 	a.Must(t, "PUT", "vhosts/"+vhost, nil)

@@ -95,6 +95,7 @@ func withClient(line string) request {
 }
 
 func TestAdvisedRulesEndARefusal(t *testing.T) {
+	t.Parallel()
 	slow.Skip(t)
 
 	for name, c := range map[string]struct {
@@ -135,6 +136,7 @@ func TestAdvisedRulesEndARefusal(t *testing.T) {
 }
 
 func TestAdviceForABindingOpensOnlyItsMQTTTopics(t *testing.T) {
+	t.Parallel()
 	p := patient{harness.Start(t), t}
 	p.run("user create app secret", "queue create own", "rule allow app all queue own")
 	bind := binding("amq.topic", "scooters.*.telemetry")
@@ -149,6 +151,7 @@ func TestAdviceForABindingOpensOnlyItsMQTTTopics(t *testing.T) {
 }
 
 func TestAdvisedCommandTakesOverARouteWithItsSettings(t *testing.T) {
+	t.Parallel()
 	p := patient{harness.Start(t), t}
 	p.run(appUser, "permission set app .* .* .*", "topic create commands", "queue create failed",
 		"route set down commands dev/cmd --qos 2 --retain --dead-letter failed --run-as app", "permission set app ^$ ^$ ^$")
@@ -163,6 +166,7 @@ func TestAdvisedCommandTakesOverARouteWithItsSettings(t *testing.T) {
 }
 
 func TestAdvisedCommandsKeepTheRecordsThatARouteRejects(t *testing.T) {
+	t.Parallel()
 	p := patient{harness.Start(t), t}
 	p.run("topic create commands", "route set down commands dev/{header.device}/cmd --qos 2 --retain")
 	p.publish("commands", 1)
@@ -178,6 +182,7 @@ func TestAdvisedCommandsKeepTheRecordsThatARouteRejects(t *testing.T) {
 }
 
 func TestAdviceNamesWhatDecidedIfNoRuleForOneNameHelps(t *testing.T) {
+	t.Parallel()
 	_, service := harness.StartAuthService(t, func(path string, _ url.Values) string {
 		return harness.Verdict(!strings.Contains(path, "resource"))
 	})
@@ -235,6 +240,7 @@ func (p patient) failForever(queue string, giveBack func(amqp.Delivery) error) (
 }
 
 func TestAdviceForAFailingMessageFitsTheQueue(t *testing.T) {
+	t.Parallel()
 	slow.Skip(t)
 	nack := func(d amqp.Delivery) error { return d.Nack(false, true) }
 	reject := func(d amqp.Delivery) error { return d.Reject(true) }

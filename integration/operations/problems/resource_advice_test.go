@@ -64,6 +64,7 @@ func TestAdvisedRestartLetsASessionBeDeletedFromAFullDisk(t *testing.T) {
 }
 
 func TestAdviceForARefusedConnectionNamesItsLimit(t *testing.T) {
+	t.Parallel()
 	slow.Skip(t)
 	harness.SingleNode(t, "it limits the files of one node")
 
