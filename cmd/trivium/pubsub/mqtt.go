@@ -165,6 +165,9 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 			if err := handle(m); err != nil {
 				return err
 			}
+			if p.QoS == 0 { // it has no acknowledgement
+				continue
+			}
 			if err := c.session.Ack(p.Packet()); err != nil {
 				return c.explain(err)
 			}

@@ -259,3 +259,16 @@ func TestWrongPassword(t *testing.T) {
 		}
 	}
 }
+
+func TestSubReceivesMQTTMessagesOfEveryQoS(t *testing.T) {
+	t.Parallel()
+	for _, qos := range []string{"0", "1", "2"} {
+		name := harness.Name("qos")
+		output := subscribe(t, arguments("sub", "mqtt", name, "--qos", qos, "-n", "3"))
+		publishLines(t, numbers(1, 3), arguments("pub", "mqtt", name, "--qos", qos))
+
+		if got := output(); strings.Count(got, "\n") != 3 {
+			t.Errorf("sub with QoS %s: got %q, want 3 messages", qos, got)
+		}
+	}
+}
