@@ -2,10 +2,10 @@ package admin
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
@@ -25,8 +25,7 @@ func (s *Server) effectiveSettings(q *status.ShareGroup) []api.EffectiveSetting 
 
 	for _, v := range queuesettings.EffectiveValues(declaration, tenant.ActingKeys(q.Topic, q.Spec, policies), limits) {
 		source := string(v.Source)
-		ofOperator, _ := policy.Value(policies.Operator, v.Setting.Name)
-		if v.Source == queuesettings.FromPolicy && ofOperator == v.Value {
+		if v.Source == queuesettings.FromPolicy && setsValue(policies.Operator, v) {
 			source = "operator policy"
 		}
 
@@ -39,4 +38,11 @@ func (s *Server) effectiveSettings(q *status.ShareGroup) []api.EffectiveSetting 
 		})
 	}
 	return settings
+}
+
+// setsValue reports whether a policy, which may be nil, gives a setting the value v.
+func setsValue(p *kernel.Policy, v queuesettings.EffectiveValue) bool {
+	return p != nil && slices.ContainsFunc(p.Definition, func(a kernel.Argument) bool {
+		return a.Name == v.Setting.Name && a.Value == v.Value
+	})
 }
