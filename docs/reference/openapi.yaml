@@ -4945,6 +4945,11 @@ components:
         rebalance: {$ref: '#/components/schemas/Rebalance'}
         refused: {type: string, x-omitempty: true}
         replication_factor: {type: integer}
+        standbys:
+          type: array
+          description: standbys has at most one element. A standby is not among the nodes.
+          items: {$ref: '#/components/schemas/Standby'}
+          x-omitempty: true
         version: {$ref: '#/components/schemas/ClusterVersion'}
     ClusterGroup:
       type: object
@@ -5204,6 +5209,18 @@ components:
           type: integer
           format: int64
           description: those that waited when the request began
+    EffectiveSetting:
+      type: object
+      properties:
+        name: {type: string, description: the argument without its prefix x-}
+        source:
+          type: string
+          description: source is "argument", "policy", "operator policy" or "default". It is "adjusted" if the value that was asked for cannot apply.
+        title: {type: string, description: for people; it may change}
+        unit: {type: string, description: '"ms" or "bytes"', x-omitempty: true}
+        value:
+          nullable: true
+          description: value is a number, a string or a boolean. A negative number means no limit.
     EmptyList:
       oneOf:
         - {type: array, items: {type: object}}
@@ -6581,6 +6598,7 @@ components:
           description: the size on the disk of one replica, after compression
         durable: {type: boolean}
         effective_policy_definition: {type: object, nullable: true, additionalProperties: true}
+        effective_settings: {type: array, nullable: true, items: {$ref: '#/components/schemas/EffectiveSetting'}}
         exclusive: {type: boolean}
         exclusive_consumer_tag: {type: string, nullable: true}
         full:
@@ -7141,6 +7159,26 @@ components:
           type: string
           description: topic_kind is the kind in /api/logs, for the places that are listed there.
           x-omitempty: true
+    Standby:
+      type: object
+      properties:
+        address: {type: string}
+        behind_ms:
+          type: integer
+          format: int64
+          description: behind_ms is the age of the state that a promotion would give, or -1 if there is none or it is unknown.
+        name: {type: string}
+        state: {type: string, description: 'state is following, copying or unreachable.'}
+        switch:
+          type: string
+          description: switch is "sealed" or "handed over" while a planned switch stops the cluster's writes.
+          x-omitempty: true
+        version: {type: string}
+        waiting:
+          type: string
+          description: waiting says why that state does not advance.
+          x-omitempty: true
+        warnings: {type: array, items: {type: string}, x-omitempty: true}
     StartedTrace:
       type: object
       properties:
