@@ -51,7 +51,7 @@ const unconditional = `node.* admin.* access.* topics.* queues.* retention.* ret
 	mqtt.max_filter_levels mqtt.max_overlapping_filters mqtt.max_awaiting_pubrel mqtt.max_awaiting_pubrel_total mqtt.max_takeovers
 	kafka.listen kafka.tls_listen kafka.external_listen kafka.external_advertise kafka.max_batch kafka.offsets_retention
 	kafka.max_transaction_timeout kafka.transactional_id_expiry
-	cluster.listen cluster.join cluster.heartbeat cluster.node_timeout cluster.data_groups
+	cluster.listen cluster.join cluster.standby cluster.heartbeat cluster.node_timeout cluster.data_groups
 	tls.key tls.client_crl ca.crl ca.tenants ca.roles ca.local_users proxy.trusted
 	memory.limit memory.in_flight memory.volatile memory.cache storage.scrub_interval storage.flush_size
 	object_store.bucket backup.interval tiered_storage.enabled definitions.file audit.output audit.events
