@@ -20,7 +20,8 @@ func (b *Broker) administrator() (admin users.Admin, unrecorded bool) {
 	}
 
 	changed := found && !admin.MatchesHash(hash)
-	admin.KeepPassword = !changed && !b.Node.StartedAlone()
+	justPromoted := !found && b.Node.Identity.PromotedFrom != "" // clients must be able to log in as before the switch
+	admin.KeepPassword = justPromoted || (!changed && !b.Node.StartedAlone())
 	return admin, changed || !found
 }
 

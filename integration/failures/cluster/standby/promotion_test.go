@@ -75,6 +75,17 @@ func TestPromotedStandbyHasEveryKindOfState(t *testing.T) {
 	}
 }
 
+func TestPromotionKeepsAChangedAdministratorPassword(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Growing: true})
+	first, standby := c.Nodes[0], c.NewStandby()
+	harness.Must(t, standby.Run())
+	first.API().Must(t, "PUT", "users/"+harness.ClusterUser, `{"password":"changed","tags":"administrator"}`)
+
+	switchTo(t, standby, first)
+
+	standby.API().As(harness.ClusterUser, "changed").Must(t, "GET", "whoami", nil)
+}
+
 func TestStandbyServesNoClientsAndCountsForNothing(t *testing.T) {
 	s := startSites(t, single)
 	if conn, err := net.Dial("tcp", s.standby.AMQP); err == nil {
