@@ -145,7 +145,7 @@ func (mgr *Manager) compareClocks() {
 func (mgr *Manager) clockQuorum() int {
 	r := mgr.replicas.Load().group(metasvc.CatalogGroup)
 	if r == nil {
-		return min(len(mgr.others())+1, catalogVoters/2+1)
+		return min(mgr.peerCache.countFullNodes()+1, catalogVoters/2+1)
 	}
 	return len(r.Raft.Voters())/2 + 1
 }

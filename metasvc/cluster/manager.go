@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -160,7 +159,7 @@ func newNode(cfg Config) (*Manager, error) {
 	if n.peerCache, err = openPeerCache(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
-	if n.settings, err = openSettings(&cfg, len(slices.DeleteFunc(n.peerCache.list(), peer.isStandby)) > 0); err != nil {
+	if n.settings, err = openSettings(&cfg, n.peerCache.countFullNodes() > 0); err != nil {
 		return nil, err
 	}
 	if err := n.rollback.load(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {

@@ -80,6 +80,15 @@ func Others(fsys vfs.FS, dir string) (names []string) {
 	return names
 }
 
+// HasOnlyStandby reports whether the only other member that the data directory of a stopped node records is a standby.
+func HasOnlyStandby(fsys vfs.FS, dir string) bool {
+	file, err := readPeerCache(fsys, dir)
+	return err == nil && len(file.Peers) == 1 && file.Peers[0].isStandby()
+}
+
+// countFullNodes returns the number of peers other than a standby.
+func (c *peerCache) countFullNodes() int { return len(slices.DeleteFunc(c.list(), peer.isStandby)) }
+
 func (c *peerCache) list() []peer {
 	c.mu.Lock()
 	defer c.mu.Unlock()

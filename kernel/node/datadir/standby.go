@@ -23,7 +23,7 @@ var errHasStandby = errors.New("the node has a standby, which may have the data:
 
 // MemberAdvice returns the error that says how a corrupt node with other members gets its data back.
 func MemberAdvice(fsys vfs.FS, dir string) error {
-	if id, err := ReadIdentity(fsys, dir); err == nil && id.Cluster != "" && len(cluster.Addresses(fsys, dir, id.Cluster)) == 0 {
+	if cluster.HasOnlyStandby(fsys, dir) {
 		return errHasStandby
 	}
 	return ErrMember
