@@ -222,21 +222,27 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 		begin = w.preambleSize()
 	}
 	fits := cur.end+begin+total+reserve <= cur.limit
+	endsEarly := w.isTooLarge(cur.end) && w.CheckSpace() == nil
+	stays := fits && !endsEarly
 
 	// Only the last file may be torn, so cur must be synced before a new file begins.
-	leavesUnsynced := !fits && cur.durable < cur.end
+	leavesUnsynced := !stays && cur.durable < cur.end
 	exceedsLimit := len(w.unsynced) > 0 && w.unsyncedBytes()+total > w.opts.MaxSyncBytes
 	if leavesUnsynced || exceedsLimit {
 		if err := w.sync(cur); err != nil {
 			return nil, w.fail(err)
 		}
 	}
-	if fits {
+	if stays {
 		return cur, nil
 	}
 
 	need := fileHeaderSize + w.preambleSize() + total + w.opts.reserve()
-	return w.nextFile(cur.seq+1, max(need, w.opts.FileSize))
+	next, err := w.nextFile(cur.seq+1, need)
+	if fits && full(err) {
+		return cur, nil
+	}
+	return next, err
 }
 
 // flush writes and syncs the round. SkipSync applies only to entries: votes must be

@@ -149,6 +149,30 @@ func TestShrinkRemovesTheFilesThatAnIdleGroupKeeps(t *testing.T) {
 	}
 }
 
+func TestScarceSpaceReplacesLargeFiles(t *testing.T) {
+	const fileSize, last = 64 << 10, 41
+	disk := vfstest.NewMem()
+	w := openTest(t, disk, Options{FileSize: fileSize})
+	g := w.Group(1)
+	must(t, g.StoreLogs(entries(1, last-1, 1000))) // enough to precreate the next file
+
+	g.SetSpace(SpaceScarce)
+	must(t, g.StoreLogs(entries(last, last, 1000)))
+
+	if got, want := w.cur.limit, int64(fileSize/smallFileFraction); got != want {
+		t.Errorf("size of the current file: got %d, want %d", got, want)
+	}
+
+	must(t, w.Close())
+	w = openTest(t, disk, Options{FileSize: fileSize})
+	defer w.Close()
+	for _, want := range entries(1, last, 1000) {
+		if data, err := w.Group(1).Data(want.Index); err != nil || !bytes.Equal(data, want.Data) {
+			t.Fatalf("entry %d differs from the one written; error: %v", want.Index, err)
+		}
+	}
+}
+
 // A few entries of an idle group do not prevent the deletion of old files.
 func TestIdleGroup(t *testing.T) {
 	disk := vfstest.NewMem()

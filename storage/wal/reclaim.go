@@ -83,7 +83,7 @@ func (w *WAL) wasteful(files int) bool {
 		bytes := f.liveBytes.Load()
 		live, dead = live+bytes, dead+f.limit-bytes
 	}
-	return dead > max(live, int64(files)*w.opts.FileSize)
+	return dead > max(live, int64(files)*w.newFileSize())
 }
 
 // removeOldest deletes the first file. Each removal is durable before the next starts,

@@ -19,7 +19,7 @@ func (w *WAL) nextFile(seq uint64, size int64) (*file, error) {
 	if w.precreating {
 		w.precreating = false
 		s := <-w.spare
-		if s.err == nil && s.file.limit >= size {
+		if s.err == nil && s.file.limit >= size && !w.isTooLarge(s.file.limit) {
 			return s.file, nil
 		}
 		if s.err == nil {
@@ -27,7 +27,7 @@ func (w *WAL) nextFile(seq uint64, size int64) (*file, error) {
 				return nil, err
 			}
 		}
-		// Precreation failed, or the file is too small.
+		// Precreation failed, or the file has the wrong size.
 	}
 
 	salt, err := w.salt()
@@ -35,7 +35,7 @@ func (w *WAL) nextFile(seq uint64, size int64) (*file, error) {
 		return nil, err
 	}
 
-	f, err := createFile(w.fs, w.dir, seq, size, salt)
+	f, err := createFile(w.fs, w.dir, seq, max(size, w.newFileSize()), salt)
 	w.noteCreate(err)
 	return f, err
 }
@@ -101,9 +101,10 @@ func (w *WAL) retryPrecreate() {
 	w.precreate(w.cur)
 }
 
-// precreate creates the next file in the background once the current one is half full.
+// precreate creates the next file in the background once the current one is half full, or after a failed attempt.
 func (w *WAL) precreate(cur *file) {
-	if w.opts.NoPrecreate || w.precreating || cur.end < cur.limit/2 {
+	isDue := cur.end >= cur.limit/2 || w.CheckSpace() != nil
+	if w.opts.NoPrecreate || w.precreating || !isDue {
 		return
 	}
 	salt, err := w.salt()
@@ -112,7 +113,7 @@ func (w *WAL) precreate(cur *file) {
 	}
 	w.precreating = true
 	w.ahead.Go(func() {
-		f, err := createFile(w.fs, w.dir, cur.seq+1, w.opts.FileSize, salt)
+		f, err := createFile(w.fs, w.dir, cur.seq+1, w.newFileSize(), salt)
 		w.noteCreate(err)
 		w.spare <- spareFile{f, err}
 	})

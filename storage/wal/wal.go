@@ -157,6 +157,7 @@ type WAL struct {
 	ahead       sync.WaitGroup
 
 	createErr atomic.Pointer[error] // why the next file could not be created, or nil
+	space     atomic.Int32          // a Space
 
 	recovery Recovery
 	syncs    atomic.Int64
