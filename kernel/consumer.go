@@ -73,6 +73,9 @@ type ConsumerOptions struct {
 	// WasActive is set when the single active consumer of a group rejoins after a leader change.
 	// It then keeps that role.
 	WasActive bool
+	// TimedOut is set when a consumer rejoins that has had no credit since it was told of overdue records. It must not
+	// replace the single active consumer, because it would take no records.
+	TimedOut bool
 	// Since is the time at which a consumer that rejoins first joined, in Unix nanoseconds, and
 	// otherwise 0. It restores the order in which standby consumers become active.
 	Since int64

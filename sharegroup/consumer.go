@@ -29,6 +29,8 @@ type Options struct {
 	// WasActive means that the consumer was the single active consumer at the previous leader.
 	// It counts only under Policy.DeferElection.
 	WasActive bool
+	// Demoted continues the effect of Group.Demote at the previous leader.
+	Demoted bool
 	// Since, if positive, is the consumer's position in the join order at an earlier leader. Such consumers precede all
 	// others as candidates for the single active consumer.
 	Since int64
@@ -92,6 +94,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		priority:  opt.Priority,
 		timeout:   opt.Timeout,
 		wasActive: opt.WasActive && g.policy.DeferElection,
+		demoted:   opt.Demoted && g.policy.SingleActive,
 		joined:    1<<63 | g.joins,
 		batch:     opt.Batch,
 		throttle:  throttleState{connection: opt.Connection, exempt: opt.Unthrottled, fetchLimit: unlimited},

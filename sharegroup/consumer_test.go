@@ -127,3 +127,14 @@ func TestDemotedConsumerPreemptsNobodyUntilItGetsCredit(t *testing.T) {
 	_ = g.Grant(high, 1)
 	wantActive(t, g, high)
 }
+
+func TestDemotionContinuesAtTheNextLeader(t *testing.T) {
+	g, _ := newGroup(t, Policy{SingleActive: true, Preempt: true, DeferElection: true}, 0)
+	low := join(t, g, Options{WasActive: true}, 9)
+
+	high := join(t, g, Options{Priority: 1, Demoted: true}, 0)
+	wantActive(t, g, low)
+
+	_ = g.Grant(high, 1)
+	wantActive(t, g, high)
+}

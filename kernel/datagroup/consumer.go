@@ -86,6 +86,7 @@ type consumer struct {
 
 	stopped  bool         // it gets no more deliveries
 	left     bool         // it has given up its records
+	timedOut bool         // see ConsumerOptions.TimedOut
 	reason   error        // why the leader has ended it, or nil
 	credit   int          // granted and not delivered
 	capacity int          // see SetCapacity
@@ -252,6 +253,7 @@ func (c *consumer) request(l *link) JoinRequest {
 	req.Held = c.ledger.claims(c.calls.repeatedBinds())
 	o := &req.Options
 	o.Since = c.since
+	o.TimedOut = c.timedOut
 	if c.resume != nil {
 		replay := *o.Replay
 		replay.Resume = slices.Clone(c.resume)
@@ -518,7 +520,14 @@ func (a *attachment) Admit(records, bytes int) bool {
 }
 
 // Overdue implements kernel.OverdueReceiver.
-func (a *attachment) Overdue(records []kernel.RecordID) { kernel.ReportOverdue(a.consumer.to, records) }
+func (a *attachment) Overdue(records []kernel.RecordID) {
+	c := a.consumer
+	c.mu.Lock()
+	c.timedOut = true
+	c.mu.Unlock()
+
+	kernel.ReportOverdue(c.to, records)
+}
 
 // SetActive implements kernel.RoleReceiver.
 func (a *attachment) SetActive(active bool) {
@@ -560,6 +569,9 @@ func (c *consumer) Credit(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.credit += n
+	if n > 0 {
+		c.timedOut = false
+	}
 	if c.attachment != nil {
 		c.attachment.inner.Credit(n)
 	}

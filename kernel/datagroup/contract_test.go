@@ -154,6 +154,7 @@ func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 			Priority:       -7,
 			Timeout:        time.Hour,
 			WasActive:      true,
+			TimedOut:       true,
 			ReturnsOverdue: true,
 			Since:          12,
 			Session:        "s",

@@ -1328,6 +1328,7 @@ type ConsumerJoin struct {
 	OneCopy        bool                   `protobuf:"varint,21,opt,name=one_copy,json=oneCopy,proto3" json:"one_copy,omitempty"`
 	Partitions     []int32                `protobuf:"varint,22,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
 	ReturnsOverdue bool                   `protobuf:"varint,23,opt,name=returns_overdue,json=returnsOverdue,proto3" json:"returns_overdue,omitempty"`
+	TimedOut       bool                   `protobuf:"varint,24,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	Id             uint64                 `protobuf:"fixed64,30,opt,name=id,proto3" json:"id,omitempty"` // the same in each join of a consumer
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1520,6 +1521,13 @@ func (x *ConsumerJoin) GetPartitions() []int32 {
 func (x *ConsumerJoin) GetReturnsOverdue() bool {
 	if x != nil {
 		return x.ReturnsOverdue
+	}
+	return false
+}
+
+func (x *ConsumerJoin) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
 	}
 	return false
 }
@@ -2194,7 +2202,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xce\x05\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xeb\x05\n" +
 	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
@@ -2225,7 +2233,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x16 \x03(\x05R\n" +
 	"partitions\x12'\n" +
-	"\x0freturns_overdue\x18\x17 \x01(\bR\x0ereturnsOverdue\x12\x0e\n" +
+	"\x0freturns_overdue\x18\x17 \x01(\bR\x0ereturnsOverdue\x12\x1b\n" +
+	"\ttimed_out\x18\x18 \x01(\bR\btimedOut\x12\x0e\n" +
 	"\x02id\x18\x1e \x01(\x06R\x02id\"\x8e\x01\n" +
 	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +

@@ -749,6 +749,7 @@ func (s *shard) join(
 		Connection:  uint64(conn),
 		Priority:    opt.Priority,
 		WasActive:   opt.WasActive,
+		Demoted:     opt.TimedOut,
 		Since:       opt.Since,
 		Timeout:     int64(max(opt.Timeout, 0)),
 	})
