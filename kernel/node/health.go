@@ -44,6 +44,7 @@ func (n *Node) watchAlarms() {
 		if n.Cluster != nil {
 			s := n.Cluster.DiskShortage()
 			n.Alarms.SetLowLeader(s.Leader)
+			n.Alarms.SetQuorumFree(s.QuorumFree)
 			n.Alarms.SetReplicas(s.Voters > 0, !s.NoReserve, s.Short, s.Voters)
 		}
 		select {

@@ -215,6 +215,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 		Tasks:         n.cfg.Tasks,
 		OnFailure:     n.Fail,
 		Hold:          n.Alarms.AppendError,
+		QuorumFree:    n.Alarms.QuorumFree,
 		AwaitClaims:   true,
 		CreateReplica: n.createReplica,
 		OnDisk: func(low bool, free, floor int64) {

@@ -148,6 +148,9 @@ func TestReserveNeedsAQuorumWithHalfOfTheFloor(t *testing.T) {
 			v.infos[id] = &Info{Low: true, DiskSize: 1000, DiskFloor: 100, DiskFree: free[i], Groups: []*GroupInfo{g}}
 		}
 
+		if got := v.diskShortage().QuorumFree; got != free[1] {
+			t.Errorf("QuorumFree with %v bytes free: got %d, want %d", free, got, free[1])
+		}
 		if got := v.diskShortage().NoReserve; got != want {
 			t.Errorf("NoReserve with %v bytes free: got %v, want %v", free, got, want)
 		}

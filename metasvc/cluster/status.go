@@ -172,6 +172,8 @@ type DiskShortage struct {
 	Short, Voters int
 	// NoReserve is set if such a group also lacks a quorum of voters that have half of disk.low free.
 	NoReserve bool
+	// QuorumFree is the disk space in bytes that a quorum of each such group has free.
+	QuorumFree int64
 }
 
 // DiskShortage evaluates the latest heartbeats. It is cheap while no node is low.
@@ -205,11 +207,27 @@ func (v *view) diskShortage() (s DiskShortage) {
 			withReserve += count(v.up(id) && hasReserve(v.infos[id]))
 		}
 		if low > 0 && voters > 1 && voters-low-down <= voters/2 {
+			if free := v.quorumFree(g.GetVoters()); s.Voters == 0 || free < s.QuorumFree {
+				s.QuorumFree = free
+			}
 			s.Short, s.Voters = low+down, voters
 			s.NoReserve = s.NoReserve || withReserve <= voters/2
 		}
 	}
 	return s
+}
+
+// quorumFree returns the disk space in bytes that a majority of the voters has free. An unreachable voter has none.
+func (v *view) quorumFree(voters []string) int64 {
+	free := make([]int64, len(voters))
+	for i, id := range voters {
+		if v.up(id) {
+			free[i] = v.infos[id].GetDiskFree()
+		}
+	}
+
+	slices.Sort(free)
+	return free[(len(free)-1)/2]
 }
 
 // hasReserve reports whether a node is known to have half of disk.low free.

@@ -23,10 +23,12 @@ type smallNodes struct {
 	kill              func()
 }
 
-func startSmallNodes(t *testing.T, count int) (s smallNodes) {
+func startSmallNodes(t *testing.T, count int) smallNodes { return startOnVolumes(t, count, "512m") }
+
+func startOnVolumes(t *testing.T, count int, size string) (s smallNodes) {
 	config := harness.ClusterConfig{Nodes: count, Guest: true, DataGroups: 1, Args: []string{"--disk-low", "192MiB"}}
 	for i := range count {
-		s.volumes = append(s.volumes, smallVolume(t, "512m"))
+		s.volumes = append(s.volumes, smallVolume(t, size))
 		config.Dirs = append(config.Dirs, filepath.Join(s.volumes[i], "data"))
 	}
 	if count == 1 {
@@ -104,6 +106,48 @@ func TestWorkersEndTheAlarmOfScheduledJobs(t *testing.T) {
 				}
 			}
 			wait.For(wait.Within(t, 2*delay), "the end of the alarm", func() bool { return !s.HasAlarm(t) })
+		})
+	}
+}
+
+// From a volume of 1 GiB on, segments and the files of the write-ahead log have their full size. The queue keeps the jobs, so
+// the space for them can come only from the waiting copies, which are in segments together with jobs that are not due.
+func TestDueJobsOfSeveralTimesTheReserveReachTheirQueue(t *testing.T) {
+	slow.Skip(t)
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			const jobs, delay = 200, time.Minute
+			s := startOnVolumes(t, nodes, "1100m")
+			p, worker := newProducer(t, s.Addresses), newProducer(t, s.Addresses)
+			_, err := p.ch.QueueDeclare("jobs", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+			harness.Must(t, err)
+
+			body := make([]byte, 1<<20)
+			schedule := func(after time.Duration) {
+				_, _ = rand.Read(body) // never fails
+				at := amqp.Table{"x-opt-delivery-time": time.Now().Add(after).UnixMilli()}
+				harness.PublishConfirmed(t, p.ch, "", "jobs", amqp.Publishing{Body: body, Headers: at})
+			}
+			for i := range jobs {
+				schedule(delay)
+				if i%4 == 0 {
+					schedule(time.Hour)
+				}
+			}
+
+			s.fill(t, 176<<20)
+
+			harness.Must(t, worker.ch.Qos(20, 0, false))
+			deliveries, err := worker.ch.Consume("jobs", "", false, false, false, false, nil)
+			harness.Must(t, err)
+			for done := range jobs {
+				select {
+				case d := <-deliveries:
+					harness.Must(t, d.Ack(false))
+				case <-time.After(2 * delay):
+					t.Fatalf("got %d jobs, want %d", done, jobs)
+				}
+			}
 		})
 	}
 }

@@ -71,6 +71,9 @@ type Config struct {
 	// the replica. It is called for each publish, and must not block. May be nil.
 	// usesReserve is that of kernel.IdempotencyKey.
 	Hold func(usesReserve bool) error
+	// QuorumFree returns the disk space in bytes that a quorum of the replicas has free. ok is false unless too many of them
+	// are low on space. It must not block, and may be nil.
+	QuorumFree func() (free int64, ok bool)
 	// CreateReplica creates the node's replica of a group that is split off. It calls write with an empty
 	// directory and log, unless the node has or had a replica of that group. After an error or a crash,
 	// the replica must be complete or absent. Only a group that is split needs it.

@@ -266,6 +266,7 @@ func (rep *Replica) tick() {
 	if rep.snapshots != nil {
 		rep.budget.update(rep.fsm.Log().Segments(), rep.fsm.Log().LinkOverhead(), rep.shards)
 		rep.snapshots.WakeForIndex()
+		rep.cfg.WAL.SetSpace(rep.disk.logSpace())
 	}
 	if rep.tier != nil {
 		rep.compactor.releaseInputs(rep.clock.mono())
@@ -275,6 +276,7 @@ func (rep *Replica) tick() {
 	case rep.spiller != nil:
 		kernel.Signal(rep.spiller.wake)
 	case rep.snapshots == nil || rep.leading.Load() == 0:
+	case rep.restoreReserve():
 	case rep.disk.low.Load() && (rep.snapshots.Wasteful() || rep.logIsWasteful()):
 		rep.snapshots.ProposeFlush()
 	default:

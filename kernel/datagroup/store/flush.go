@@ -64,10 +64,15 @@ func (rep *Replica) logIsWasteful() bool {
 		return false
 	}
 
-	kept := rep.cfg.WAL.Bytes(rep.snapshots.Kept()[0].Manifest.Index+1, math.MaxUint64)
+	kept := rep.keptLogBytes()
 	needed := rep.fsm.Log().HeadBytes()
 	free, _ := rep.Disk()
 	return kept >= rep.limits.FlushBytes/minReleasedFraction && min(kept, free) > 2*needed
+}
+
+// keptLogBytes returns the size of the group's entries since the older checkpoint.
+func (rep *Replica) keptLogBytes() int64 {
+	return rep.cfg.WAL.Bytes(rep.snapshots.Kept()[0].Manifest.Index+1, math.MaxUint64)
 }
 
 func (rep *Replica) shrinkLog() {

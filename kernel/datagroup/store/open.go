@@ -201,7 +201,7 @@ func (rep *Replica) checkDisk(usesReserve bool) error {
 		rep.disk.check() // reserve the remaining log space for acks
 	}
 
-	isExempt := usesReserve && rep.disk.hasReserve() && rep.cfg.WAL.CheckSpace() == nil && !rep.snapshots.Full()
+	isExempt := usesReserve && rep.mayUseReserve()
 	if rep.disk.refuses() && !isExempt {
 		rep.metrics.Refused.Add(1)
 		return errLowDisk

@@ -38,6 +38,7 @@ type Replica struct {
 	losses      Losses
 	spiller     *spiller // nil unless an in-memory group has a file system
 	disk        disk
+	reserve     reserveKeeper
 	budget      budget
 	kv          *kvstate.State
 	fetcher     *repair.Fetcher

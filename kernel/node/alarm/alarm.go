@@ -70,7 +70,8 @@ type Monitor struct {
 	now       atomic.Pointer[Snapshot]
 	raised    [3]atomic.Uint64 // times raised: disk, memory, replicas
 
-	replicasHaveReserve atomic.Bool // see SetReplicas
+	replicasHaveReserve atomic.Bool  // see SetReplicas
+	quorumFree          atomic.Int64 // see SetQuorumFree
 
 	// writeFailed is set if a failed write raised the disk alarm rather than the
 	// free-space threshold. used and limit are memory figures in bytes.
@@ -225,6 +226,14 @@ func (m *Monitor) SetReplicas(on, hasReserve bool, low, voters int) {
 		return
 	}
 	m.log.Info().Msg("replica disk alarm cleared; publishers are unblocked")
+}
+
+// SetQuorumFree records the disk space in bytes that a quorum of each data group has free during the replica disk alarm.
+func (m *Monitor) SetQuorumFree(free int64) { m.quorumFree.Store(free) }
+
+// QuorumFree returns the value of SetQuorumFree. ok is false unless the replica disk alarm is on.
+func (m *Monitor) QuorumFree() (free int64, ok bool) {
+	return m.quorumFree.Load(), m.Load().Replicas.On
 }
 
 var errLowReplicas = &kernel.Error{Code: kernel.CodePressure, Detail: "too few replicas have free disk space"}

@@ -305,6 +305,40 @@ func (w *Writer) Reclaim(now, free, floor int64) {
 	}
 }
 
+// minGainFraction is the part of Config.FlushBytes that a merge for space must free, which bounds the cost of each freed byte.
+const minGainFraction = 64
+
+// MergeForSpace proposes to rewrite the segment that frees the most disk space, and reports whether it did. Unlike Reclaim, it
+// accepts a merge that writes much more than it frees, up to room bytes. For trimmed, see log.Log.EstimateMerges.
+func (w *Writer) MergeForSpace(now int64, trimmed []*log.Partition, room int64) bool {
+	if w.Sending() || !w.ClaimMerge(now) {
+		return false
+	}
+
+	id, ok := w.chooseForSpace(w.Machine.Log().EstimateMerges(trimmed), room)
+	if !ok || w.ProposeMerge([]uint64{id}) != nil {
+		w.ReleaseMerge()
+		return false
+	}
+	return true
+}
+
+// chooseForSpace returns the segment for MergeForSpace.
+func (w *Writer) chooseForSpace(estimates []log.MergeEstimate, room int64) (id uint64, ok bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	bestGain := w.FlushBytes / minGainFraction
+	for _, e := range estimates {
+		gain := e.Removed - e.Written
+		if gain > bestGain && e.Written <= room && !w.excluded[e.ID] {
+			id, ok = e.ID, true
+			bestGain = gain
+		}
+	}
+	return id, ok
+}
+
 // Wasteful reports whether a flush would free space: dead segments held by old
 // checkpoints, or a long and mostly settled log.
 func (w *Writer) Wasteful() bool {

@@ -1,0 +1,161 @@
+package store
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// During a disk alarm, the delay service may use half of disk.low, the reserve. It moves a message by appending a copy
+// and trimming the original, which in the end takes no more space than before. But the copy takes space at once, in the
+// write-ahead log and again in a segment, while the original usually stays until all of its segment is trimmed. The copies
+// can thus use up the reserve before any space returns, and the messages would then wait forever.
+//
+// So the replicas keep their write-ahead logs small, and the leader returns the space early:
+//
+//   - While the delay service appends, the leader writes frequent checkpoints, which release the write-ahead log.
+//   - When a move is stalled, the leader merges the segment that frees the most, even if most of it is live. Checkpoints
+//     precede and follow each merge, because a file is removed only when no checkpoint needs it.
+//
+// Neither step deletes a record, and each starts only if its output fits on the leader and on a quorum.
+
+const (
+	// stalledTicks is how many ticks a move must last to count as stalled.
+	stalledTicks = 2
+	// releasingFlushes is the number of checkpoints that replace all retained ones.
+	releasingFlushes = 2
+	// maxStallMerges limits the merges during one stall. Their gain is an estimate, so they could otherwise repeat forever.
+	maxStallMerges = 64
+)
+
+// reserveKeeper frees disk space for the delay service.
+type reserveKeeper struct {
+	wanted atomic.Bool // the delay service has tried to append since the last tick
+
+	mu    sync.Mutex
+	moves map[kernel.TopicID]int // how many ticks the current move of each delay topic has lasted
+
+	// These belong to the tick.
+	flushes int // proposed since the stall began, or since the last merge
+	merges  int // proposed since the stall began
+}
+
+// BeginMove reports that records of a topic are being appended elsewhere, and will then be trimmed. If that stalls in a disk
+// alarm, the leader frees the space of the topic's trimmed records. The caller must call end when the appends are done.
+// BeginMove is safe for concurrent use with different topics.
+func (rep *Replica) BeginMove(topic kernel.TopicID) (end func()) {
+	k := &rep.reserve
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if k.moves == nil {
+		k.moves = make(map[kernel.TopicID]int)
+	}
+	k.moves[topic] = 0
+
+	return func() {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		delete(k.moves, topic)
+	}
+}
+
+// tick returns the topics whose moves are stalled.
+func (k *reserveKeeper) tick() (stalled []kernel.TopicID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	for topic := range k.moves {
+		k.moves[topic]++
+		if k.moves[topic] >= stalledTicks {
+			stalled = append(stalled, topic)
+		}
+	}
+	if len(stalled) == 0 {
+		k.flushes = 0
+		k.merges = 0
+	}
+	return stalled
+}
+
+// restoreReserve proposes a flush or a merge if the delay service needs one, and reports whether it did. The leader calls it
+// at each tick.
+func (rep *Replica) restoreReserve() bool {
+	k := &rep.reserve
+	stalled := k.tick()
+	free, floor := rep.Disk()
+	isShort := rep.disk.low.Load()
+	if rep.cfg.QuorumFree != nil {
+		if quorumFree, ok := rep.cfg.QuorumFree(); ok {
+			free, isShort = min(free, quorumFree), true
+		}
+	}
+	if rep.snapshots.Queued() > 0 || rep.snapshots.Full() {
+		return false
+	}
+
+	wanted := k.wanted.Swap(false)
+	room := segmentRoom(free, floor)
+	switch {
+	case !isShort || rep.fsm.Log().HeadBytes() > room:
+		return false
+	case wanted && rep.keptLogBytes() >= rep.limits.FlushBytes/minReleasedFraction:
+		rep.snapshots.ProposeFlush()
+	case len(stalled) == 0:
+		return false
+	case k.flushes < releasingFlushes:
+		k.flushes++
+		rep.snapshots.ProposeFlush()
+	case k.merges < maxStallMerges && rep.snapshots.MergeForSpace(rep.clock.mono(), rep.logsOf(stalled), room):
+		k.merges++
+		k.flushes = 0
+	default:
+		return false
+	}
+	return true
+}
+
+// segmentRoom returns the size of the largest segment that may be written. The rest of the free space is for the checkpoint
+// and for errors of the estimate.
+func segmentRoom(free, floor int64) int64 { return free - floor/16 }
+
+// logsOf returns the logs of all partitions of some topics.
+func (rep *Replica) logsOf(topics []kernel.TopicID) (logs []*log.Partition) {
+	for _, id := range topics {
+		if t := rep.fsm.Topic(id); t != nil {
+			for _, p := range rep.fsm.PartitionsOf(t) {
+				logs = append(logs, p.Log)
+			}
+		}
+	}
+	return logs
+}
+
+// mayUseReserve reports whether the disk has space for an append of the delay service. The service pauses for a flush before
+// the unflushed records outgrow the free space, because only that releases their part of the write-ahead log.
+func (rep *Replica) mayUseReserve() bool {
+	rep.reserve.wanted.Store(true)
+
+	free, floor := rep.Disk()
+	unflushed := rep.fsm.Log().HeadBytes()
+	flushFollows := unflushed <= segmentRoom(free, floor) && unflushed >= rep.limits.FlushBytes/minReleasedFraction
+	if flushFollows && free-unflushed < floor/4 {
+		return false
+	}
+	return rep.disk.hasReserve() && !rep.snapshots.Full() && rep.cfg.WAL.CheckSpace() == nil
+}
+
+// logSpace says which files the write-ahead log should use. On a disk that is almost full it keeps the files that it has,
+// because their unused part is the space for acknowledgements.
+func (d *disk) logSpace() wal.Space {
+	switch free := d.freeBytes.Load(); {
+	case !d.low.Load() || free >= d.floor+d.floor/8:
+		return wal.SpaceAmple
+	case d.hasReserve() || free < d.floor/8:
+		return wal.SpaceLow
+	}
+	return wal.SpaceScarce
+}
