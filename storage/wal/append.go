@@ -239,7 +239,7 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 
 	need := fileHeaderSize + w.preambleSize() + total + w.opts.reserve()
 	next, err := w.nextFile(cur.seq+1, need)
-	if fits && full(err) {
+	if fits && isOutOfRoom(err) {
 		return cur, nil
 	}
 	return next, err
