@@ -1,18 +1,14 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
@@ -23,10 +19,11 @@ import (
 
 // The groups reach a standby independently, so its logs end at different times. A message that has moved from one
 // group to another could then be in neither. The standby therefore asks for cuts: the positions of all groups at one
-// moment. The catalog's leader takes a cut in three steps, each of which it sends to all leaders at once:
+// moment. The catalog's leader takes a cut in three steps:
 //
 //  1. Check. Every leader answers, so that nothing is held for a node that is down.
 //  2. Hold. Each leader notes its commit index, and lets no later entry have an effect; see raftgroup.Hold.
+//     The leaders that were slow to answer the check go first, so that the others do not hold while they are awaited.
 //  3. Release. Each leader ends its hold, and confirms that the hold and its leadership have lasted until then.
 //
 // Between the last two steps all groups are held. Whatever had an effect by then, such as a confirm, is within the cut.
@@ -36,8 +33,10 @@ import (
 const (
 	// maxHold is the longest time for which a leader holds its commits. It is reached if another node fails during a cut.
 	maxHold = 250 * time.Millisecond
-	// After a cut, the next one waits restFactor times as long as commits were held, but at most maxRest.
+	// After a cut, the next one waits restFactor times as long as commits were held, but from minRest to maxRest.
+	// However often a standby asks, commits are thus free for most of the time.
 	restFactor = 9
+	minRest    = 100 * time.Millisecond
 	maxRest    = time.Second
 )
 
@@ -90,10 +89,12 @@ func (s service) TakeCut(ctx context.Context, status *clusterpb.StandbyStatus) (
 
 // Hold implements clusterpb.NodeServer.
 func (s service) Hold(ctx context.Context, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
-	if _, err := s.memberCaller(ctx); err != nil {
-		return nil, err
-	}
-	return cutOrFailure(s.cutter.serve(req)), nil
+	return s.cutter.serveCall(ctx, req)
+}
+
+// Hold implements clusterpb.PeerServer.
+func (s peerService) Hold(ctx context.Context, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
+	return s.node.cutter.serveCall(ctx, req)
 }
 
 // cutOrFailure puts an error into the reply, because a failed call would close the connection that heartbeats share.
@@ -143,7 +144,10 @@ func (c *cutter) take(reached int64) (*clusterpb.Cut, error) {
 	if err != nil {
 		return nil, err
 	}
-	cut, err := c.runSteps(cutRound{id: rand.Uint64(), led: led, reached: reached})
+
+	round := cutRound{id: rand.Uint64(), led: led, reached: reached, ask: c.ask}
+	cut, rest, err := round.run(c.mgr.ctx)
+	c.nextAt = time.Now().Add(rest)
 	if err != nil {
 		return nil, err
 	}
@@ -187,63 +191,13 @@ func (c *cutter) groupsByLeader(s *catalog.State) (map[string][]uint32, error) {
 	return led, nil
 }
 
-// cutRound is one attempt to take a cut.
-type cutRound struct {
-	id      uint64
-	led     map[string][]uint32
-	reached int64
-}
-
-// runSteps runs the three steps. The caller holds taking.
-func (c *cutter) runSteps(round cutRound) (*clusterpb.Cut, error) {
-	if _, err := c.step(round, clusterpb.HoldRequest_CHECK); err != nil {
-		return nil, err
-	}
-
-	begun := time.Now()
-	start, holdErr := c.step(round, clusterpb.HoldRequest_HOLD)
-	held := time.Since(begun)
-	cut, err := c.step(round, clusterpb.HoldRequest_RELEASE)
-	c.nextAt = time.Now().Add(min(restFactor*held, maxRest))
-
-	slices.SortFunc(cut.Positions, func(a, b *clusterpb.Position) int { return cmp.Compare(a.Group, b.Group) })
-	cut.Time = start.Time
-	return cut, cmp.Or(holdErr, err)
-}
-
-// step sends a step to all leaders, and returns their positions and the earliest of their times. A clock that is ahead
-// thus does not make the cut look newer than it is.
-func (c *cutter) step(round cutRound, step clusterpb.HoldRequest_Step) (*clusterpb.Cut, error) {
-	ctx, cancel := context.WithCancel(c.mgr.ctx) // an expired deadline would close the shared connection
-	defer cancel()
-	defer time.AfterFunc(maxHold, cancel).Stop()
-
-	all := &clusterpb.Cut{Time: math.MaxInt64}
-	var mu sync.Mutex
-	var calls errgroup.Group
-	for leader, groups := range round.led {
-		calls.Go(func() error {
-			part, err := c.ask(ctx, leader, &clusterpb.HoldRequest{Step: step, Round: round.id, Groups: groups, Reached: round.reached})
-			mu.Lock()
-			defer mu.Unlock()
-			all.Positions = append(all.Positions, part.GetPositions()...)
-			all.Time = min(all.Time, part.GetTime())
-			return err
-		})
-	}
-	return all, calls.Wait()
-}
-
+// ask runs a step at a leader, which may be this node.
 func (c *cutter) ask(ctx context.Context, leader string, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
 	if leader == c.mgr.Self().Raft {
 		return c.serve(req)
 	}
 
-	var part *clusterpb.Cut
-	address, err := c.mgr.resolve(leader)
-	if err == nil {
-		part, _, err = call(ctx, c.mgr, leader, address, clusterpb.NodeClient.Hold, req)
-	}
+	part, err := c.callHold(ctx, leader, req)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("the leader of %s does not answer within %v", kernel.Location{Group: req.Groups[0]}, maxHold)
@@ -251,6 +205,38 @@ func (c *cutter) ask(ctx context.Context, leader string, req *clusterpb.HoldRequ
 		return nil, errors.New(part.Failure)
 	}
 	return part, nil
+}
+
+// callHold prefers the direct connection, on which no client traffic can lengthen a hold. A cluster goes on confirming
+// while one of its links has failed, so the call is then relayed.
+func (c *cutter) callHold(ctx context.Context, leader string, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
+	mgr := c.mgr
+	if mgr.fresh(leader) == nil && len(mgr.relaysTo(leader)) > 0 {
+		client, err := mgr.peerClient(ctx, leader)
+		if err != nil {
+			return nil, err
+		}
+		return client.Hold(ctx, req)
+	}
+
+	address, err := mgr.resolve(leader)
+	if err != nil {
+		return nil, err
+	}
+	part, _, err := call(ctx, mgr, leader, address, clusterpb.NodeClient.Hold, req)
+	return part, err
+}
+
+// serveCall runs a step for another node. It refuses the standby, for whose release the confirms would have to wait.
+func (c *cutter) serveCall(ctx context.Context, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
+	from, err := c.mgr.memberCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if raftgroup.IsStandby(from.Raft) {
+		return nil, errors.New("cluster: a standby may not hold commits")
+	}
+	return cutOrFailure(c.serve(req)), nil
 }
 
 // serve runs a step on the groups that this node leads.

@@ -2448,11 +2448,12 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\aSegment\x12\x1f.trivium.cluster.SegmentRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12B\n" +
 	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12?\n" +
 	"\aTakeCut\x12\x1e.trivium.cluster.StandbyStatus\x1a\x14.trivium.cluster.Cut\x12:\n" +
-	"\x04Hold\x12\x1c.trivium.cluster.HoldRequest\x1a\x14.trivium.cluster.Cut2\xc6\x01\n" +
+	"\x04Hold\x12\x1c.trivium.cluster.HoldRequest\x1a\x14.trivium.cluster.Cut2\x82\x02\n" +
 	"\x04Peer\x12C\n" +
 	"\x05Probe\x12\x1d.trivium.cluster.ProbeRequest\x1a\x1b.trivium.cluster.ProbeReply\x126\n" +
 	"\x06Status\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.cluster.Info\x12A\n" +
-	"\x05Units\x12\x1d.trivium.cluster.UnitsRequest\x1a\x19.trivium.cluster.UnitListB9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
+	"\x05Units\x12\x1d.trivium.cluster.UnitsRequest\x1a\x19.trivium.cluster.UnitList\x12:\n" +
+	"\x04Hold\x12\x1c.trivium.cluster.HoldRequest\x1a\x14.trivium.cluster.CutB9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
 
 var (
 	file_metasvc_cluster_clusterpb_cluster_proto_rawDescOnce sync.Once
@@ -2538,18 +2539,20 @@ var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	5,  // 29: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
 	34, // 30: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
 	2,  // 31: trivium.cluster.Peer.Units:input_type -> trivium.cluster.UnitsRequest
-	14, // 32: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
-	17, // 33: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
-	19, // 34: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
-	22, // 35: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
-	22, // 36: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
-	25, // 37: trivium.cluster.Node.TakeCut:output_type -> trivium.cluster.Cut
-	25, // 38: trivium.cluster.Node.Hold:output_type -> trivium.cluster.Cut
-	6,  // 39: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
-	7,  // 40: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
-	3,  // 41: trivium.cluster.Peer.Units:output_type -> trivium.cluster.UnitList
-	32, // [32:42] is the sub-list for method output_type
-	22, // [22:32] is the sub-list for method input_type
+	24, // 32: trivium.cluster.Peer.Hold:input_type -> trivium.cluster.HoldRequest
+	14, // 33: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
+	17, // 34: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
+	19, // 35: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
+	22, // 36: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
+	22, // 37: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
+	25, // 38: trivium.cluster.Node.TakeCut:output_type -> trivium.cluster.Cut
+	25, // 39: trivium.cluster.Node.Hold:output_type -> trivium.cluster.Cut
+	6,  // 40: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
+	7,  // 41: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
+	3,  // 42: trivium.cluster.Peer.Units:output_type -> trivium.cluster.UnitList
+	25, // 43: trivium.cluster.Peer.Hold:output_type -> trivium.cluster.Cut
+	33, // [33:44] is the sub-list for method output_type
+	22, // [22:33] is the sub-list for method input_type
 	22, // [22:22] is the sub-list for extension type_name
 	22, // [22:22] is the sub-list for extension extendee
 	0,  // [0:22] is the sub-list for field type_name

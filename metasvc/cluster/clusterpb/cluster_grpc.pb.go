@@ -378,6 +378,7 @@ const (
 	Peer_Probe_FullMethodName  = "/trivium.cluster.Peer/Probe"
 	Peer_Status_FullMethodName = "/trivium.cluster.Peer/Status"
 	Peer_Units_FullMethodName  = "/trivium.cluster.Peer/Units"
+	Peer_Hold_FullMethodName   = "/trivium.cluster.Peer/Hold"
 )
 
 // PeerClient is the client API for Peer service.
@@ -392,6 +393,8 @@ type PeerClient interface {
 	Status(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*Info, error)
 	// Units lists the parts that can be split off a data group that the node leads.
 	Units(ctx context.Context, in *UnitsRequest, opts ...grpc.CallOption) (*UnitList, error)
+	// Hold is Node.Hold for a node that the catalog leader cannot reach directly.
+	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*Cut, error)
 }
 
 type peerClient struct {
@@ -432,6 +435,16 @@ func (c *peerClient) Units(ctx context.Context, in *UnitsRequest, opts ...grpc.C
 	return out, nil
 }
 
+func (c *peerClient) Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*Cut, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Cut)
+	err := c.cc.Invoke(ctx, Peer_Hold_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PeerServer is the server API for Peer service.
 // All implementations should embed UnimplementedPeerServer
 // for forward compatibility.
@@ -444,6 +457,8 @@ type PeerServer interface {
 	Status(context.Context, *kernelpb.Empty) (*Info, error)
 	// Units lists the parts that can be split off a data group that the node leads.
 	Units(context.Context, *UnitsRequest) (*UnitList, error)
+	// Hold is Node.Hold for a node that the catalog leader cannot reach directly.
+	Hold(context.Context, *HoldRequest) (*Cut, error)
 }
 
 // UnimplementedPeerServer should be embedded to have
@@ -461,6 +476,9 @@ func (UnimplementedPeerServer) Status(context.Context, *kernelpb.Empty) (*Info, 
 }
 func (UnimplementedPeerServer) Units(context.Context, *UnitsRequest) (*UnitList, error) {
 	return nil, status.Error(codes.Unimplemented, "method Units not implemented")
+}
+func (UnimplementedPeerServer) Hold(context.Context, *HoldRequest) (*Cut, error) {
+	return nil, status.Error(codes.Unimplemented, "method Hold not implemented")
 }
 func (UnimplementedPeerServer) testEmbeddedByValue() {}
 
@@ -536,6 +554,24 @@ func _Peer_Units_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Peer_Hold_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HoldRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeerServer).Hold(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Peer_Hold_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeerServer).Hold(ctx, req.(*HoldRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Peer_ServiceDesc is the grpc.ServiceDesc for Peer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -554,6 +590,10 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Units",
 			Handler:    _Peer_Units_Handler,
+		},
+		{
+			MethodName: "Hold",
+			Handler:    _Peer_Hold_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
