@@ -241,6 +241,20 @@ func (f *follower) hasReplicasOf(cut *cluster.Cut) bool {
 	})
 }
 
+// damagedGroups returns the data groups that have lost a segment since the replicas became whole.
+func (f *follower) damagedGroups() (groups []uint32) {
+	if !f.progress().following() {
+		return nil
+	}
+
+	for _, r := range f.node.Replicas() {
+		if !r.Store.FullyReplicated() {
+			groups = append(groups, r.ID)
+		}
+	}
+	return groups
+}
+
 // lacks says what the replicas need, other than log entries, to be whole at a cut. It returns "" if that is nothing.
 func (f *follower) lacks(cut *cluster.Cut) string {
 	replicas := f.node.Replicas()

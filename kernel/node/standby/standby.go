@@ -221,6 +221,10 @@ func (s *Standby) prepare(ctx context.Context, f *follower, r *requestFile) (pro
 		err = directory{s.dir.fs, r.Drill}.checkEmpty()
 	}
 
+	for _, group := range f.damagedGroups() {
+		s.report += fmt.Sprintf("data group %d lacks segment files, so older messages may be lost too; "+
+			"after a promotion, `trivium accept-loss` lists them\n", group)
+	}
 	if err != nil {
 		s.dir.answer(r, s.report, err)
 	}
@@ -284,12 +288,8 @@ func (s *Standby) findWarnings(f *follower) (list []string) {
 	if err := checkBucket(n); err != nil {
 		list = append(list, err.Error())
 	}
-	if f.progress().following() {
-		for _, r := range n.Replicas() {
-			if !r.Store.FullyReplicated() {
-				list = append(list, fmt.Sprintf("it is repairing a segment of data group %d", r.ID))
-			}
-		}
+	for _, group := range f.damagedGroups() {
+		list = append(list, fmt.Sprintf("it is repairing a segment of data group %d", group))
 	}
 
 	clusterExpiry, _ := n.Cluster.CertificateExpiry()

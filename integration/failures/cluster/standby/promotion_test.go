@@ -278,6 +278,22 @@ func TestSingleNodeRepairsASegmentFromItsStandby(t *testing.T) {
 	wantMessages(t, s.first.Addresses, "jobs", 60)
 }
 
+func TestPromoteSaysThatTheStandbyHasLostASegment(t *testing.T) {
+	s := startSites(t, flushesOften)
+	fill(t, s.first.Addresses, "jobs", 60, large, nil)
+	s.catchUp()
+	wait.AtLeast(s.patient, "the standby's segments", 3, func() int { return len(clustertest.Files(t, s.standby, ".seg")) })
+
+	s.loseFirstSite()
+	s.standby.Kill()
+	harness.Must(t, os.Remove(clustertest.Files(t, s.standby, ".seg")[0]))
+	harness.Must(t, s.standby.Run())
+
+	if out := mustPromote(t, s.standby, "--accept-loss"); !strings.Contains(out, "lacks segment files") {
+		t.Errorf("promote printed %q, want it to name the data group that lacks a segment", out)
+	}
+}
+
 func TestFullDiskAtEitherSiteOnlyDelays(t *testing.T) {
 	volumes := []string{t.TempDir(), t.TempDir()}
 	for _, volume := range volumes {
