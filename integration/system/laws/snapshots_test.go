@@ -1,9 +1,12 @@
 package laws
 
 import (
+	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
@@ -11,6 +14,7 @@ import (
 // Some busy plans therefore use smallFlushSize.
 const (
 	smallFlushSize = "1MiB" // the lowest valid value
+	singleMessages = 4      // published one at a time, so that the flush has batches to join
 	flushMessages  = 12
 	flushPadding   = 100_000 // bytes; flushMessages of this size exceed smallFlushSize
 )
@@ -34,6 +38,9 @@ var restartFromSnapshot = feature{
 		g.leave(c.name, closeConnection)
 		g.rest()
 
+		for range singleMessages {
+			g.publish(publication{user: admin, protocol: amqp091, to: address{key: store}, count: 1, qos: 1})
+		}
 		g.publish(publication{
 			user:     admin,
 			protocol: amqp091,
@@ -43,6 +50,12 @@ var restartFromSnapshot = feature{
 			qos:      1,
 		})
 		g.rest()
+
+		g.add(step{
+			command: "# wait until a flush has joined batches",
+			needs:   []string{store},
+			act:     func(r *run, s *step) outcome { return awaitJoinedBatches(r.node(s.node)) },
+		})
 		drawRestart(g)
 	},
 }
@@ -107,6 +120,18 @@ func (r *run) awaitGaps(name string) outcome {
 		}
 		if len(topic.Partitions) == 0 || topic.Messages == topic.Partitions[0].End-topic.Partitions[0].Start {
 			return fmt.Errorf("the topic has no gaps: %+v", topic)
+		}
+		return nil
+	}))
+}
+
+// awaitJoinedBatches waits until a node has joined batches. A policy may keep that from happening in one run, but the tally
+// of steps fails the test if it never happens.
+func awaitJoinedBatches(n *harness.Node) outcome {
+	return failure(refused, wait.Poll(10*time.Second, func() error {
+		page, err := n.API().Try(http.MethodGet, "/metrics", nil)
+		if joined, _ := harness.SumSeries(page, "trivium_log_joined_batches_total"); joined == 0 {
+			return errors.Join(errors.New("the node has joined no batches"), err)
 		}
 		return nil
 	}))
