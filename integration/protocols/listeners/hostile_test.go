@@ -63,7 +63,7 @@ func TestForeignBytes(t *testing.T) {
 		"TLS":      hello,
 		"HTTP":     "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 		"AMQP 1.1": "AMQP\x00\x01\x01\x00",
-		"AMQP 0-9": "AMQP\x01\x01\x00\x09",
+		"AMQP 0-8": "AMQP\x01\x01\x08\x00",
 		"short":    "AM",
 	} {
 		c := dial(t, b.AMQP)
