@@ -72,7 +72,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 10
+const nodeFileFormat = 11
 
 const (
 	NodeFileName = "node.json"
