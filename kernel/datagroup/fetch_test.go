@@ -1,0 +1,74 @@
+package datagroup
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// compactedLog has two batches that the broker has encoded, with the offsets 0 to 4 and 5 to 9. Compaction has removed
+// the last two records of each. A read returns one batch, as it does if the next one exceeds the size limit.
+type compactedLog struct {
+	Log
+	stable int64
+}
+
+const compactedBatchOffsets = 5
+
+func (compactedLog) Bounds() (start, end int64) { return 0, 2 * compactedBatchOffsets }
+
+func (compactedLog) CompleteStart() int64 { return 0 }
+
+func (l compactedLog) Stable() (int64, func(int64) bool) { return l.stable, nil }
+
+func (compactedLog) Read(offset int64, _ int, dst []byte) ([]byte, error) {
+	var builder record.Builder
+	builder.SetAttributes(record.AttrBrokerEncoded)
+	for range compactedBatchOffsets {
+		builder.Append(&record.Record{Value: []byte("reading")})
+	}
+
+	batch, _, err := new(record.Filter).Apply(builder.Bytes(), 0, func(v *record.View) bool { return v.Offset < 3 })
+	if err != nil {
+		return dst, err
+	}
+	record.Stamp(batch, offset-offset%compactedBatchOffsets, 0)
+	return append(dst, batch...), nil
+}
+
+func TestFetchBehindTheLastRecordOfABatchBeginsWithTheNextBatch(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		offset, stable int64
+		want           []int64
+		wantNext       int64
+	}{
+		{name: "at the last record", offset: 2, stable: 10, want: []int64{2}, wantNext: 5},
+		{name: "behind the last record", offset: 3, stable: 10, want: []int64{5, 6, 7}, wantNext: 10},
+		{name: "before an open transaction", offset: 3, stable: 5, wantNext: 5},
+		{name: "before the end of the log", offset: 8, stable: 10, wantNext: 10},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			read := &LogRead{MaxBytes: 1, Committed: true}
+			reader := logReader{r: read}
+			reader.readPart(&LogPart{Offset: c.offset, MaxBytes: 1}, compactedLog{stable: c.stable})
+
+			var records record.Iter
+			if err := records.Reset(read.Data, nil); err != nil {
+				t.Fatalf("decoding the response: got %v, want one batch", err)
+			}
+			var got []int64
+			for records.Next() {
+				got = append(got, records.View().Offset)
+			}
+
+			if !slices.Equal(got, c.want) {
+				t.Errorf("got the offsets %v, want %v", got, c.want)
+			}
+			if next := record.LastOffset(read.Data) + 1; next != c.wantNext {
+				t.Errorf("the consumer continues at offset %d, want %d", next, c.wantNext)
+			}
+		})
+	}
+}
