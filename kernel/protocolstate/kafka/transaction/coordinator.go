@@ -86,17 +86,15 @@ func (c *coordinator) load() error {
 	return nil
 }
 
-// ready returns nil if the table is complete and no other node can have changed the records.
+// ready waits until the table is complete and no other node can have changed the records. It waits for the lease too,
+// because a healthy leader lacks it for a moment after a connection was reset. The error is rpc.ErrNotLeader.
 func (c *coordinator) ready(ctx context.Context) error {
 	select {
 	case <-c.loaded:
 	case <-ctx.Done():
 		return rpc.ErrNotLeader
 	}
-	if c.leader.Context().Err() != nil || !c.leader.Store().HasLease() {
-		return rpc.ErrNotLeader
-	}
-	return nil
+	return c.leader.AwaitLease(ctx)
 }
 
 // step returns the inputs for a transition that happens now.
