@@ -188,6 +188,7 @@ func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) er
 	}
 
 	mgr.noteForeignHello(h)
+	mgr.noteSeedCheck(h)
 	self := mgr.Self()
 	if err := checkVersions(self, h.From); err != nil && (h.To == "" || h.To == self.Raft) {
 		return err

@@ -75,3 +75,23 @@ func (mgr *Manager) checkSeed(address string) (answered bool, separate error) {
 	return true, fmt.Errorf("node %s at %s, which cluster.join names, belongs to cluster %s, but node %s belongs to cluster %s",
 		who.Node, address, who.Cluster, self.Node, self.Cluster)
 }
+
+// noteSeedCheck reports a node of another cluster that dials this node as its seed, if this node is its own only seed.
+// Such a node has no address to check. It creates a second cluster if it starts with an empty data directory while the
+// members cannot reach it. The caller has verified the peer's certificate.
+func (mgr *Manager) noteSeedCheck(h transport.Hello) {
+	self := mgr.Self()
+	isForeign := self.Cluster != "" && h.From.Cluster != "" && h.From.Cluster != self.Cluster
+	if !isForeign || h.To != "" {
+		return
+	}
+	if others, first := mgr.seeds(); !first || len(others) > 0 {
+		return
+	}
+
+	task := seedTask
+	task.Expiry = 3 * seedCheckInterval // no success is reported when the peer stops dialing
+	separate := fmt.Errorf("node %s at %s, whose cluster.join names node %s, belongs to cluster %s, but node %s belongs to cluster %s",
+		h.From.Node, h.From.Address, self.Node, h.From.Cluster, self.Node, self.Cluster)
+	mgr.cfg.Tasks.Reporter(mgr.ctx, background.Object{Type: "seed", Name: self.Address}).Report(task, separate)
+}
