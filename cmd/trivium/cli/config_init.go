@@ -155,6 +155,9 @@ func printNextCommands(w io.Writer, dir *configDir, added []*plannedNode) {
 		if len(n.Cluster.Join) < min(len(dir.join), enoughSeeds) {
 			fmt.Fprintf(w, "\nSo that it finds its cluster after the loss of a disk, set this in %s and on that node:\n", cell(n.file))
 			fmt.Fprintf(w, "  join: %s\n", dir.join)
+			if slices.Equal(n.Cluster.Join, []string{n.Cluster.Advertise}) {
+				fmt.Fprintln(w, "Do not skip this. With its present list and an empty disk, that node can create a second cluster.")
+			}
 		}
 	}
 

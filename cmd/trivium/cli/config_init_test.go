@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/cmd/trivium/pubsub"
 )
 
 func initConfig(dir, nodes string) (string, error) {
@@ -114,6 +115,27 @@ func TestAddedNodeIsNeverFirstInItsJoinList(t *testing.T) {
 		got := loadFolder(t, filepath.Join(dir, "node"+call.nodes[:1])).Cluster.Join
 		if !slices.Equal(got, strings.Fields(call.want)) {
 			t.Errorf("cluster.join for %s: got %v, want %s", call.nodes, got, call.want)
+		}
+	}
+}
+
+func TestGrowingFromOneNodeWarnsOfASecondCluster(t *testing.T) {
+	dir := t.TempDir()
+	mustInitConfig(t, dir, "1=a")
+
+	if got, want := mustInitConfig(t, dir, "2=b 3=c"), "second cluster"; !strings.Contains(got, want) {
+		t.Errorf("output: got %q, want %q in it", got, want)
+	}
+}
+
+func TestPubSaysHowToReachASecureNode(t *testing.T) {
+	for _, usesDefault := range []bool{true, false} {
+		server := serverFlags{usesDefaultAddress: usesDefault}
+
+		err := server.clientError(pubsub.DialError{Err: io.EOF})
+
+		if got := strings.Contains(err.Error(), "profile set"); got != usesDefault {
+			t.Errorf("advice in %q: got %v, want %v", err, got, usesDefault)
 		}
 	}
 }

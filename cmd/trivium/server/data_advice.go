@@ -14,8 +14,8 @@ import (
 // what that would lose. It returns other errors as they are.
 func withDataAdvice(err error, dir string) error {
 	const (
-		losesAll     = "which loses the messages, users and definitions that only this directory holds"
-		losesNothing = "which loses nothing that the other nodes hold"
+		losesAll          = "which loses the messages, users and definitions that only this directory holds"
+		losesUnreplicated = "which loses any messages that no other node holds"
 	)
 	refusal, isRefusal := errors.AsType[*cluster.Refusal](err)
 
@@ -32,11 +32,11 @@ func withDataAdvice(err error, dir string) error {
 	case refusal.Code == transport.CodeCluster:
 		condition = "to keep this node's data, correct cluster.join; to join the other cluster"
 	case refusal.Code == transport.CodeRemoved:
-		condition, loss = "to do so", losesNothing
+		condition, loss = "to do so", losesUnreplicated
 	case refusal.Code == transport.CodeRolledBack:
-		condition, loss = "once the node is removed", losesNothing
+		condition, loss = "once the node is removed", losesUnreplicated
 	case refusal.Code == transport.CodeDuplicate:
-		condition, loss = "to add a node, give it its own node.id", losesNothing
+		condition, loss = "to add a node, give it its own node.id", losesUnreplicated
 	default:
 		return err
 	}
