@@ -53,12 +53,44 @@ type configDir struct {
 
 // writtenNode is the part of an existing trivium.yaml that a later call needs.
 type writtenNode struct {
-	file    string
-	Cluster struct {
+	file     string
+	extended bool // this call has added the new nodes to cluster.join in the file
+	Cluster  struct {
 		Advertise string
 		Join      []string
 		Standby   bool
 	}
+}
+
+// listsOnlyItself reports whether the node was configured as the only one of its cluster.
+func (n *writtenNode) listsOnlyItself() bool {
+	return slices.Equal(n.Cluster.Join, []string{n.Cluster.Advertise})
+}
+
+// extendJoinList replaces cluster.join in the node's file, and keeps the rest of the file. It does nothing if the user
+// has reformatted that line.
+func (n *writtenNode) extendJoinList(join joinList) error {
+	text, err := os.ReadFile(n.file)
+	if err != nil {
+		return err
+	}
+
+	const key = "\n  join: "
+	before, after, found := strings.Cut(string(text), key+joinList(n.Cluster.Join).String())
+	if !found {
+		return nil
+	}
+
+	temporary := n.file + ".tmp"
+	if err := os.WriteFile(temporary, []byte(before+key+join.String()+after), 0o600); err != nil {
+		return err
+	}
+	if err := os.Rename(temporary, n.file); err != nil {
+		return err
+	}
+
+	n.extended = true
+	return nil
 }
 
 func (d *configDir) file(name string) string { return filepath.Join(d.path, name) }
@@ -155,6 +187,16 @@ func (d *configDir) add(nodes []*plannedNode) error {
 		}
 		if err := d.fillFolder(n); err != nil {
 			return errors.Join(err, os.RemoveAll(d.folder(n)))
+		}
+	}
+
+	// A node that lists only itself cannot tell the loss of its disk from its first start. Its folder is what its
+	// replacement will be installed from, so the folder must name the other nodes.
+	for i := range d.earlier {
+		if n := &d.earlier[i]; n.listsOnlyItself() && len(d.join) > 1 {
+			if err := n.extendJoinList(d.join); err != nil {
+				return fmt.Errorf("add the new nodes to cluster.join in %s: %w", n.file, err)
+			}
 		}
 	}
 	return nil

@@ -29,7 +29,8 @@ func configInitCommand() *cobra.Command {
 			"The first HOST is the name or IP address at which clients and other nodes reach the node. Further ones, such as\n" +
 			"that of a load balancer, are only added to its certificate.\n" +
 			"\n" +
-			"The command works offline, and overwrites nothing. To add nodes later, run it with the same DIR.",
+			"The command works offline. To add nodes later, run it with the same DIR. Existing files stay as they are, except\n" +
+			"that the new nodes are added to cluster.join of a node that was alone.",
 		Example: "  trivium config init --out prod 1=mq1.example.com 2=mq2.example.com 3=mq3.example.com\n" +
 			"  trivium config init --out prod 4=10.0.0.4\n" +
 			"  trivium config init --out prod --standby 9=mq9.example.com",
@@ -153,9 +154,13 @@ func printNextCommands(w io.Writer, dir *configDir, added []*plannedNode) {
 
 	for _, n := range dir.earlier {
 		if len(n.Cluster.Join) < min(len(dir.join), enoughSeeds) {
-			fmt.Fprintf(w, "\nSo that it finds its cluster after the loss of a disk, set this in %s and on that node:\n", cell(n.file))
+			if n.extended {
+				fmt.Fprintf(w, "\nThe file %s now lists the new nodes too. Set the same line on that node:\n", cell(n.file))
+			} else {
+				fmt.Fprintf(w, "\nSo that it finds its cluster after the loss of a disk, set this in %s and on that node:\n", cell(n.file))
+			}
 			fmt.Fprintf(w, "  join: %s\n", dir.join)
-			if slices.Equal(n.Cluster.Join, []string{n.Cluster.Advertise}) {
+			if n.listsOnlyItself() {
 				fmt.Fprintln(w, "Do not skip this. With its present list and an empty disk, that node can create a second cluster.")
 			}
 		}

@@ -128,6 +128,18 @@ func TestGrowingFromOneNodeWarnsOfASecondCluster(t *testing.T) {
 	}
 }
 
+func TestFolderOfASingleNodeListsTheNodesThatAreAddedLater(t *testing.T) {
+	dir := t.TempDir()
+	mustInitConfig(t, dir, "1=a")
+
+	mustInitConfig(t, dir, "2=b 3=c")
+
+	got := loadFolder(t, filepath.Join(dir, "node1")).Cluster.Join
+	if want := []string{"a:7420", "b:7420", "c:7420"}; !slices.Equal(got, want) {
+		t.Errorf("cluster.join of node 1: got %v, want %v", got, want)
+	}
+}
+
 func TestPubSaysHowToReachASecureNode(t *testing.T) {
 	for _, usesDefault := range []bool{true, false} {
 		server := serverFlags{usesDefaultAddress: usesDefault}
