@@ -1,19 +1,7 @@
 // Users, their permissions, and tenants.
 import { accessChange, accessSubmitter, describeOwned } from "../access.js";
 import { path, request, session, useApi } from "../api.js";
-import {
-  Badge,
-  Button,
-  Card,
-  Link,
-  List,
-  Loaded,
-  Muted,
-  Page,
-  Table,
-  html,
-  numberColumn,
-} from "../components.js";
+import { Badge, Button, Card, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural } from "../format.js";
 import { navigate } from "../state.js";
