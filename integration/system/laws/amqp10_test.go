@@ -58,7 +58,11 @@ func (p *amqp10Publisher) send(ctx context.Context, messages []*message) error {
 	var receipts []goamqp.SendReceipt
 	for _, m := range messages {
 		out := goamqp.NewMessage([]byte(m.body()))
-		out.Header = &goamqp.MessageHeader{Durable: true, TTL: time.Duration(m.ttl) * time.Millisecond}
+		out.Header = &goamqp.MessageHeader{
+			Durable:  true,
+			Priority: 4, // the protocol's default, which the library omits; it would send 0 as a priority
+			TTL:      time.Duration(m.ttl) * time.Millisecond,
+		}
 		out.Properties = m.properties().toAMQP10()
 		out.ApplicationProperties = m.headers()
 
