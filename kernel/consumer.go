@@ -194,7 +194,7 @@ func ReportRole(to Receiver, active bool) {
 	}
 }
 
-// OverdueReceiver is a Receiver that outlasts its consumer timeout; see ConsumerOptions.ReturnsOverdue.
+// OverdueReceiver is a Receiver that stays open after its consumer timeout; see ConsumerOptions.ReturnsOverdue.
 type OverdueReceiver interface {
 	Receiver
 	// Overdue names records that the consumer has held for too long, under the rules of Deliver. The receiver must
