@@ -32,6 +32,7 @@ chown -R nobody "$home"
 
 # Hard links make the copy of the build cache cheap. Its files keep their owner, so only new ones can be written.
 cache=$(go env GOCACHE)
+mkdir -p "$cache" # it does not exist if nothing has been compiled yet
 cp -alT "$cache" "$home/build" 2>/dev/null || { rm -rf "$home/build" && cp -aT "$cache" "$home/build"; }
 find "$home/build" -type d -exec chown nobody {} +
 
