@@ -35,23 +35,30 @@ A command is ` + "`trivium OBJECT VERB NAME ...`" + `, and its verbs mean the sa
 
 Other verbs, such as purge or drain, are actions of their objects. RabbitMQ's forms, such as declare and add, work where the help says so.
 Every list can also be written as ls.
-A duration is written as 90s, 1h or 7d, also as the value of an argument, policy key or Kafka setting that counts milliseconds.
+
+A duration is written as 90s, 1h or 7d. You can also use that form for a queue argument, policy key or Kafka setting that counts milliseconds.
 A point in time is written as 2026-01-31T12:00:00Z, or as an age such as 2h.
 
 A command refuses a flag that it would ignore, such as --tenant for a user or role, which belong to no tenant.
 
 A list has one line for each object, with - for an empty cell or a rate that is zero or unknown.
 Lists take --no-headers and --sort-by COLUMN.
-With -o wide they have all columns, and with -o name only the names in the selected tenant.
-Clients choose names, so -o name leaves out those that xargs would split, unquote or pass as a flag, and says so on standard error.
-These are names with white space, control characters, quotes, backslashes or invalid UTF-8, and names that begin with a dash. -o json has all names.
-Tables round sizes, rates and durations; -o json has the exact values and the field names of the HTTP API.
+With -o wide, a list has all its columns.
+Tables round sizes, rates and durations. With -o json you get the exact values, under the field names of the HTTP API.
 
-A change says what it did on standard error.
+With -o name, a list prints only the names in the selected tenant, for use with xargs.
+A client could choose a name that xargs would split or pass as a flag, so the list leaves out unsafe names, and says so on standard error.
+A name is unsafe if it begins with a dash, or has white space, control characters, quotes, backslashes or invalid UTF-8. -o json has all names.
+
+A command that changes something reports the change on standard error.
 At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
-A command that reads a password asks for it twice there, and does not show it.
-A command that Trivium suggests names its tenant, and quotes its names for sh, bash, zsh and fish 3.4 or later.
-Tab completes only names that need no quotes: letters, digits and _ . / and, after the first character, also : @ + and -.
+
+When a command reads a password from a terminal, it asks twice, and does not show what you type.
+
+Trivium sometimes suggests a command for you to run. You can paste it into sh, bash, zsh, or fish 3.4 or later,
+because it includes the tenant and quotes every name that needs it.
+
+Your shell can complete the names of objects. Tab completes only names that need no quotes: letters, digits and _ . / and, after the first character, also : @ + and -.
 To let Tab complete names, see ` + "`trivium completion --help`" + `.
 `
 
