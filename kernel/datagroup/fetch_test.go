@@ -72,3 +72,54 @@ func TestFetchBehindTheLastRecordOfABatchBeginsWithTheNextBatch(t *testing.T) {
 		})
 	}
 }
+
+// sparseLog has a batch for each offset, which is empty where layout has a dot. A read returns up to perRead batches.
+type sparseLog struct {
+	compactedLog
+	layout  string
+	perRead int
+}
+
+func (l sparseLog) Bounds() (start, end int64) { return 0, int64(len(l.layout)) }
+
+func (l sparseLog) Read(offset int64, _ int, dst []byte) ([]byte, error) {
+	for i := int(offset); i < min(int(offset)+l.perRead, len(l.layout)); i++ {
+		var builder record.Builder
+		builder.Append(&record.Record{Value: []byte("reading")})
+		batch, _, err := new(record.Filter).Apply(builder.Bytes(), 0, func(*record.View) bool { return l.layout[i] != '.' })
+		if err != nil {
+			return dst, err
+		}
+
+		record.Stamp(batch, int64(i), 0)
+		dst = append(dst, batch...)
+	}
+	return dst, nil
+}
+
+func TestFetchReturnsAnEmptyBatchOnlyAtTheEndOfTheLog(t *testing.T) {
+	for layout, want := range map[string][]int64{
+		"...r":     {3},
+		"r..rr..r": {0, 3, 4, 7},
+		"r...":     {0, 3},
+	} {
+		for perRead := 1; perRead <= len(layout); perRead++ {
+			read := &LogRead{MaxBytes: 1 << 20}
+			reader := logReader{r: read}
+			part := &LogPart{MaxBytes: read.MaxBytes}
+			for reader.readPart(part, sparseLog{layout: layout, perRead: perRead}) {
+			}
+
+			var got []int64
+			for batch := range batches(read.Data) {
+				got = append(got, record.BaseOffset(batch))
+				if err := record.CheckCRC(batch); err != nil {
+					t.Errorf("checksum of a batch of %q: got %v, want no error", layout, err)
+				}
+			}
+			if part.Err != nil || !slices.Equal(got, want) {
+				t.Errorf("%q in reads of %d batches: got batches at %v and error %v, want %v", layout, perRead, got, part.Err, want)
+			}
+		}
+	}
+}
