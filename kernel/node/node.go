@@ -97,6 +97,8 @@ type Cluster struct {
 	Advertise string
 	// Join lists seed addresses that a new node asks for admission.
 	Join []string
+	// FormerSeeds lists the seed addresses of the cluster that a promoted standby has replaced.
+	FormerSeeds []string
 	// MultiNode marks the node as part of a multi-node cluster even without Join. An empty
 	// node then listens briefly for an existing cluster before it bootstraps one.
 	MultiNode bool

@@ -145,12 +145,18 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	if n.rejoin != nil {
 		seeds = append(slices.Clone(seeds), cluster.Addresses(fsys, dir, n.rejoin.Former.Cluster)...)
 	}
+	formerSeeds := c.FormerSeeds
+	if f.Drill { // its cluster goes on, and must not be disturbed
+		formerSeeds = nil
+	}
+
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity:       cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		ClusterVersion: f.ClusterVersion,
 		Listener:       l,
 		Advertise:      c.Advertise,
 		Seeds:          seeds,
+		FormerSeeds:    formerSeeds,
 		Former:         n.rejoin.Previous(),
 		FormerClusters: f.FormerClusters,
 		Replaces:       f.Replaces,

@@ -31,6 +31,8 @@ type Config struct {
 	Advertise string
 	// Seeds are the addresses of known cluster nodes.
 	Seeds []string
+	// FormerSeeds are the seeds that a promoted node had as a standby. It only checks them for a separate cluster.
+	FormerSeeds []string
 	// Former is this node's previous identity, set when it rejoins after data corruption.
 	// That member is removed during the join. It is nil otherwise.
 	Former *Former

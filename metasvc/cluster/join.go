@@ -95,7 +95,8 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 				"if a majority of the nodes waits like this, stop one and run trivium recover --force-new-cluster --accept-loss", err)
 		} else if mgr.peerCache.hasMet() {
 			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; "+
-				"to start a new cluster instead, empty its data directory", err)
+				"if that member is a promoted standby, name it in cluster.join; "+
+				"to start a new cluster instead, empty this node's data directory", err)
 		} else if first && !memberAnswered(err) {
 			// The node creates a cluster at once if all other seeds say that they are in none. If some seeds
 			// are unreachable, it waits for them first, and then needs a majority of the seeds, including

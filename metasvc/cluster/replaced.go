@@ -42,8 +42,8 @@ func (f *fenceFile) refusal() *Refusal {
 	return &Refusal{
 		Code: transport.CodeReplaced,
 		Reason: fmt.Sprintf("node %s was promoted or recovered, now belongs to cluster %s, and has replaced this cluster; "+
-			"this node stays stopped and keeps its data: start it with an empty data directory to use the machine again, "+
-			"or see `trivium recover --lift-fence`", f.Node, f.By),
+			"this node stays stopped and keeps its data: to use the machine again, start it with an empty data directory "+
+			"and with node %[1]s in cluster.join, or see `trivium recover --lift-fence`", f.Node, f.By),
 	}
 }
 

@@ -26,10 +26,13 @@ var seedTask = background.Task{
 
 // checkSeeds reports each seed that belongs to another cluster, for as long as it answers. Nothing else would notice:
 // each cluster has a quorum of its own members, and contacts no other node.
+//
+// A promoted node checks the seeds of its former cluster. Their files still name only each other, so after a start with
+// empty data directories they would create a cluster. The check tells them that one exists.
 func (mgr *Manager) checkSeeds() {
 	seeds, _ := mgr.seeds()
 	var watchers sync.WaitGroup
-	for _, seed := range seeds {
+	for _, seed := range slices.Concat(seeds, mgr.cfg.FormerSeeds) {
 		watchers.Go(func() { mgr.watchSeed(seed) })
 	}
 	watchers.Wait()
@@ -58,6 +61,7 @@ func (mgr *Manager) watchSeed(seed string) {
 }
 
 // checkSeed reports whether a node answers at an address. It returns an error only if that node is of another cluster.
+// A node of the cluster that this node has replaced by its promotion counts as absent.
 func (mgr *Manager) checkSeed(address string) (answered bool, separate error) {
 	ctx, cancel := context.WithTimeout(mgr.ctx, seedCheckInterval)
 	defer cancel()
@@ -71,6 +75,10 @@ func (mgr *Manager) checkSeed(address string) (answered bool, separate error) {
 	if refusal, ok := errors.AsType[*Refusal](err); !ok || refusal.Code != transport.CodeCluster {
 		return who.Node != "", nil
 	}
+	if slices.Contains(mgr.cfg.FormerSeeds, address) && slices.Contains(mgr.cfg.FormerClusters, who.Cluster) {
+		return false, nil // the fence is about to stop that node, unless the operator has lifted it
+	}
+
 	self := mgr.Self()
 	return true, fmt.Errorf("node %s at %s, which cluster.join names, belongs to cluster %s, but node %s belongs to cluster %s",
 		who.Node, address, who.Cluster, self.Node, self.Cluster)

@@ -221,28 +221,33 @@ func (d *configDir) assignJoinLists(nodes []*plannedNode) error {
 			continue
 		}
 
-		n.Join = d.join
-		if len(d.earlier) == 0 || d.join[0] != n.Address(clusterPort) {
+		n.Join = d.seedsWithStandbys()
+		if len(d.earlier) == 0 || n.Join[0] != n.Address(clusterPort) {
 			continue
 		}
-		if len(d.join) == 1 {
+		if len(n.Join) == 1 {
 			return usage("node %s would have no node to join: the only one in %s is at %s too", n.ID, d.path, n.hosts[0])
 		}
-		n.Join = slices.Concat(d.join[1:], d.join[:1])
+		n.Join = slices.Concat(n.Join[1:], n.Join[:1])
 	}
 	return nil
 }
 
-// assignStandbySeeds sets the join list of a standby. It includes an earlier standby, which may have been promoted.
-func (d *configDir) assignStandbySeeds(n *plannedNode) error {
-	n.Join = slices.Clone(d.join)
+// seedsWithStandbys returns the cluster's join list and the standbys of earlier calls. One of those may have been
+// promoted, and is then the only node that can admit another.
+func (d *configDir) seedsWithStandbys() joinList {
+	seeds := slices.Clone(d.join)
 	for _, other := range d.earlier {
 		if other.Cluster.Standby {
-			n.Join = n.Join.with(other.Cluster.Advertise)
+			seeds = seeds.with(other.Cluster.Advertise)
 		}
 	}
+	return seeds
+}
 
-	n.Join = slices.DeleteFunc(n.Join, func(seed string) bool { return seed == n.Address(clusterPort) })
+// assignStandbySeeds sets the join list of a standby.
+func (d *configDir) assignStandbySeeds(n *plannedNode) error {
+	n.Join = slices.DeleteFunc(d.seedsWithStandbys(), func(seed string) bool { return seed == n.Address(clusterPort) })
 	if len(n.Join) == 0 {
 		return usage("standby %s would have no node to follow; name the nodes of its cluster too", n.ID)
 	}

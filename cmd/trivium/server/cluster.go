@@ -17,14 +17,17 @@ import (
 func (p *process) cluster(loaded *config.Loaded) node.Cluster {
 	c := &p.config.Cluster
 	seeds := c.Join
+	var formerSeeds []string
 	if c.Standby { // for a broker, they name the cluster that it has replaced
 		seeds = nil
+		formerSeeds = c.Join
 	}
 
 	return node.Cluster{
 		Listen:            string(c.Listen),
 		Advertise:         c.Advertise,
 		Join:              seeds,
+		FormerSeeds:       formerSeeds,
 		TLS:               c.Certificates(),
 		Listeners:         p.advertisedListeners(),
 		Heartbeat:         c.Heartbeat,

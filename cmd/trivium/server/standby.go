@@ -55,7 +55,7 @@ func openPromoted(
 		defer func() { promoted.Close(err) }()
 	}
 	if c.Cluster.Standby {
-		log.Warn().Msg("this node was promoted, so cluster.standby and cluster.join have no effect")
+		log.Warn().Msg("this node was promoted, so cluster.standby has no effect, and cluster.join is only checked for a second cluster")
 	}
 	return openNode(ctx, loaded, memory, log, recent)
 }
@@ -112,6 +112,7 @@ func (p *process) standbyConfig(loaded *config.Loaded, memory int64, bucket obje
 	c, limits := p.config, p.limits(loaded, memory)
 	members := p.cluster(loaded)
 	members.Join = c.Cluster.Join
+	members.FormerSeeds = nil
 
 	return standby.Config{
 		Node: node.Config{

@@ -45,9 +45,13 @@ func (s *site) path(n int, name string) string {
 }
 
 // add writes the folders of nodes. Each gets a copy of its configuration with the test's paths and ports.
+// The node standbyID becomes a standby.
 func (s *site) add(nodes ...int) {
 	args := []string{"config", "init", "--out", s.dir}
 	for _, n := range nodes {
+		if n == standbyID {
+			args = append(args, "--standby")
+		}
 		args = append(args, fmt.Sprintf("%d=127.0.0.%[1]d", n))
 	}
 	harness.ExpectOutput(s.t, 0, args)
@@ -66,11 +70,15 @@ func (s *site) add(nodes ...int) {
 func (s *site) write(file, text string) { harness.Must(s.t, os.WriteFile(file, []byte(text), 0o600)) }
 
 // start starts or restarts a node.
-func (s *site) start(n int, flags ...string) {
+func (s *site) start(n int, flags ...string) { s.startUntil(n, "startup complete", flags...) }
+
+// startUntil starts or restarts a node, and waits until it has logged a text.
+func (s *site) startUntil(n int, text string, flags ...string) {
 	if p := s.nodes[n]; p != nil {
 		p.Kill()
 	}
 	p := &harness.Process{Argv: append([]string{harness.Binary(s.t), "serve", "--config", s.path(n, "local.yaml")}, flags...)}
+	p.Ready = func() bool { return strings.Contains(p.Output(), text) }
 	p.KillOnCleanup(s.t)
 	s.nodes[n] = p
 	harness.Must(s.t, p.Start())
@@ -79,14 +87,20 @@ func (s *site) start(n int, flags ...string) {
 // await repeats a command at a node, with the password in the site's directory, until it succeeds and prints want.
 func (s *site) await(n int, want string, args ...string) {
 	s.t.Helper()
+	s.awaitExit(n, 0, want, args...)
+}
+
+// awaitExit is await for a command that must end with the given exit code.
+func (s *site) awaitExit(n, wantCode int, want string, args ...string) {
+	s.t.Helper()
 	args = append(args, "--url", fmt.Sprint("https://127.0.0.", n, s.ports[":15671"]), "--ca-file", s.dir+"/ca.pem")
 	if args[0] != "health" {
 		args = append(args, "--user", "admin", "--password-file", s.dir+"/admin-password")
 	}
 
 	wait.NoError(wait.Within(s.t, 4*harness.Timeout), fmt.Sprint(args), func() error {
-		if out, code := harness.Command(s.t, 6*harness.Timeout, args...); code != 0 || !strings.Contains(out, want) {
-			return fmt.Errorf("got exit code %d and %q, want %q", code, out, want)
+		if out, code := harness.Command(s.t, 6*harness.Timeout, args...); code != wantCode || !strings.Contains(out, want) {
+			return fmt.Errorf("got exit code %d and %q, want %d and %q", code, out, wantCode, want)
 		}
 		return nil
 	})
