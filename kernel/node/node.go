@@ -254,6 +254,11 @@ func (n *Node) Failed() error {
 // ClusterID returns the unique, persistent cluster ID as 22 base64url characters.
 func (n *Node) ClusterID() string { return n.Identity.Cluster }
 
+// Lineage returns values that change whenever the cluster may have lost writes; see datadir.Lineage.
+func (n *Node) Lineage() (origin string, recoveries uint64) {
+	return datadir.Lineage(n.Catalog.State(), n.ClusterID())
+}
+
 // ID returns the node's name in its Raft groups.
 func (n *Node) ID() string { return n.Identity.RaftID() }
 

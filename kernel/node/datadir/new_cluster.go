@@ -209,6 +209,9 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 	if c.promotion != nil && c.promotion.Drill != nil {
 		more = c.promotion.Drill(state)
 	}
+	if c.atCut() && c.promotion.HandedOver {
+		more = append(more, recordHandover(state, c.Former, c.Cluster))
+	}
 	if err == nil {
 		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID(), now, more...)
 	}

@@ -62,6 +62,8 @@ type Promotion struct {
 	// Truncate shortens the logs to a state of which the directory has every segment. If it is nil, all entries are
 	// kept, the segments are verified, and what is missing or corrupt is given up.
 	Truncate func(*wal.WAL) error
+	// HandedOver is set if the state that Truncate leaves has all that the cluster has committed, as after a planned switch.
+	HandedOver bool
 	// Drill is nil, unless the directory is a copy whose cluster goes on. It returns further changes of the catalog.
 	Drill func(*catalog.State) []catalog.Op
 }

@@ -34,6 +34,8 @@ type plan struct {
 	Step  step         `json:"step"`
 	Cut   *cluster.Cut `json:"cut,omitempty"` // nil keeps every entry
 	Drill bool         `json:"drill,omitempty"`
+
+	HandedOver bool `json:"handed_over,omitempty"` // see datadir.Promotion
 }
 
 // DrillChanges returns the changes of the catalog that keep a drill from acting on other systems.
@@ -97,7 +99,7 @@ func (d directory) newPlan(r Request) (plan, error) {
 	case whole.saved:
 		return plan{Step: stepClear, Cut: whole.cut}, nil
 	}
-	return plan{Step: stepTruncate, Cut: whole.cut}, nil
+	return plan{Step: stepTruncate, Cut: whole.cut, HandedOver: r.planned()}, nil
 }
 
 // checkEmpty returns an error unless the directory is empty or absent.
@@ -167,7 +169,7 @@ func (d directory) carryOut(p plan, changes DrillChanges) (report string, err er
 		return "", err
 	}
 
-	var options datadir.Promotion
+	options := datadir.Promotion{HandedOver: p.HandedOver}
 	if p.Drill {
 		options.Drill = changes
 	}

@@ -100,7 +100,8 @@ func (c *coordinator) ready(ctx context.Context) error {
 // step returns the inputs for a transition that happens now.
 func (c *coordinator) step(ctx context.Context) step {
 	cfg := &c.s.cfg
-	lineage := &pb.Lineage{Cluster: cfg.ClusterID, Recoveries: cfg.View.State().LastRecovery().Count}
+	cluster, recoveries := cfg.Lineage()
+	lineage := &pb.Lineage{Cluster: cluster, Recoveries: recoveries}
 	return step{
 		now:     cfg.Now().UnixMilli(),
 		lineage: lineage,

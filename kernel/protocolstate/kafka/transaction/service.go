@@ -51,7 +51,7 @@ type Config struct {
 	Groups *datagroup.Client
 	// NewProducerID returns a number that is unique in the cluster.
 	NewProducerID func(context.Context) (int64, error)
-	ClusterID     string
+	Lineage       func() (cluster string, recoveries uint64) // changes if the cluster may have lost writes
 	Limits        Limits
 	Now           func() time.Time
 	Logger        zerolog.Logger
