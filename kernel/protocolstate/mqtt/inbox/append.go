@@ -37,7 +37,8 @@ type decision struct {
 var appenders = sync.Pool{New: func() any { return new(appender) }}
 
 // wanted encodes the topic names of a message into a.names. It reports whether a subscription may want the message
-// stored, and whether a subscription may match it at all. b is nil if the inbox topic was deleted.
+// stored, and whether a subscription may match it at all. set is nil if the inbox topic was deleted. It knows only the
+// subscriptions of this leader, so a negative answer counts only if the leader has its lease afterwards.
 func (a *appender) wanted(set *inboxSet, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
 	a.names = appendNames(a.names[:0], names)
 	if set == nil {
@@ -61,11 +62,7 @@ func (a *appender) wanted(set *inboxSet, names []kernel.InboxName, qos0 bool) (w
 		}
 		l.matchMu.RUnlock()
 	}
-
-	if a.lastWanted || !set.store.HasLease() { // another leader may have more subscriptions
-		return true, true
-	}
-	return false, a.lastMatched
+	return a.lastWanted, a.lastMatched
 }
 
 // Match implements leader.Inboxes.
@@ -79,8 +76,12 @@ func (ib *Inboxes) Match(ctx context.Context, topic kernel.TopicID, names []kern
 	}
 	a := appenders.Get().(*appender)
 	defer appenders.Put(a)
-	_, matched := a.wanted(set, names, false)
-	return matched, nil
+	if _, matched := a.wanted(set, names, false); matched {
+		return true, nil
+	}
+
+	// Assuming a match instead would confirm a mandatory publish that reaches nobody.
+	return false, ib.leader.AwaitLease(ctx)
 }
 
 // Append implements leader.Inboxes.
@@ -92,7 +93,7 @@ func (ib *Inboxes) Append(a *datagroup.Append, targets *store.TargetSet, done ke
 	set := ib.inboxSet(a.Targets.Partitions[0].Topic)
 	qos0 := isQoS0(a.Record)
 	wanted, matched := p.wanted(set, a.Names, qos0)
-	if !wanted {
+	if !wanted && (set == nil || set.store.HasLease()) { // another leader may have more subscriptions
 		ib.service.skipped.Add(1)
 		// A message that only offline sessions subscribe to has subscribers nevertheless.
 		return skip(replica, a, !matched, done, token)
