@@ -9,6 +9,9 @@ const restoresMark = "restores"
 // promotionMark likewise records the cluster from which the node was promoted.
 const promotionMark = "promotion"
 
+// offsetsMark records the number of the last recovery after which the committed offsets were lowered.
+const offsetsMark = "offsets"
+
 // RestartedAlone reports whether this process is an ordinary start of a single node. As in RabbitMQ, such a start
 // deletes the temporary queues and imports the definitions file again. The result is valid once the broker is ready.
 //
@@ -38,4 +41,23 @@ func (b *Broker) finishRestart() error {
 	}
 	b.restartedAlone.Store(true)
 	return b.Topology.DropTemporaryQueues(b.ctx)
+}
+
+// lowerOffsetsAfterRecovery runs consumergroup.Service.LowerOffsets at the first start after a recovery, before clients
+// can append. A failure does not stop the start, because a node with a full disk must serve its consumers.
+func (b *Broker) lowerOffsetsAfterRecovery() {
+	recoveries := b.View.State().LastRecovery().Count
+	mark := strconv.FormatUint(recoveries, 10)
+	if recoveries == 0 || !b.Node.StartedAlone() || string(b.Topology.Mark(offsetsMark)) == mark {
+		return
+	}
+
+	err := b.ConsumerGroups.LowerOffsets(b.ctx, b.Groups)
+	if err == nil {
+		err = b.Topology.SetMark(offsetsMark, []byte(mark))
+	}
+	if err != nil && b.ctx.Err() == nil {
+		b.log.Error().Err(err).Msg("failed to check the committed offsets after a recovery; " +
+			"a consumer group whose offset is beyond the end of its partition skips new records")
+	}
 }
