@@ -61,6 +61,7 @@ func missingQuorums(cluster *kernel.ClusterStatus) (list []Problem) {
 type shortfall struct {
 	groups   []string
 	unplaced bool // it is not even catching up with one of them
+	leads    bool // it leads one of them, so it has no leader to catch up with
 }
 
 // missingReplicas finds the nodes that lack a complete replica of an exposed group.
@@ -76,6 +77,7 @@ func missingReplicas(cluster *kernel.ClusterStatus, figures []*statuspb.NodeFigu
 			s := shortfalls[node]
 			s.groups = append(s.groups, kernel.Location{Group: g.Group}.String())
 			s.unplaced = s.unplaced || slices.Contains(unplaced, node)
+			s.leads = s.leads || g.Leader == node
 		}
 	}
 
@@ -148,6 +150,9 @@ func describeShortfall(n *kernel.ClusterNode, s *shortfall, figures *statuspb.No
 	case n.Slow:
 		p.Advice = "The node's disk is slow. Check it, or replace the node."
 		p.Severity, p.errorAfter = Warning, placementTime
+	case s.leads:
+		p.Advice = "If this lasts, the node lacks segments that no other node can supply; `trivium accept-loss` lists their messages."
+		p.Severity, p.errorAfter = Warning, catchUpTime
 	default:
 		p.Advice = "The node is catching up; `trivium cluster status` shows its progress."
 		p.Severity, p.errorAfter = Warning, catchUpTime
