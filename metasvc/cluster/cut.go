@@ -31,8 +31,9 @@ import (
 // that has passed through a client. The standby takes no part in the steps, so no confirm waits for it.
 
 const (
-	// maxHold is the longest time for which a leader holds its commits. It is reached if another node fails during a cut.
-	maxHold = 250 * time.Millisecond
+	// The bounds of holdLimit. All steps of a cut and the rest before it must fit into callTime.
+	minHoldLimit = 250 * time.Millisecond
+	maxHoldLimit = time.Second
 	// After a cut, the next one waits restFactor times as long as commits were held, but from minRest to maxRest.
 	// However often a standby asks, commits are thus free for most of the time.
 	restFactor = 9
@@ -119,6 +120,12 @@ type cutter struct {
 	heardAt time.Time         // when it arrived
 }
 
+// holdLimit returns the longest time for which a leader holds its commits. It is reached if another node fails during a
+// cut. It must exceed the round trip between the nodes, so it grows with cluster.heartbeat, which distant nodes raise.
+func (c *cutter) holdLimit() time.Duration {
+	return min(max(c.mgr.Heartbeat()/2, minHoldLimit), maxHoldLimit)
+}
+
 // cutGroups returns the groups that a cut must include, with their epochs.
 func cutGroups(s *catalog.State) map[uint32]uint32 {
 	epochs := map[uint32]uint32{metasvc.CatalogGroup: 0}
@@ -145,7 +152,7 @@ func (c *cutter) take(reached int64) (*clusterpb.Cut, error) {
 		return nil, err
 	}
 
-	round := cutRound{id: rand.Uint64(), led: led, reached: reached, ask: c.ask}
+	round := cutRound{id: rand.Uint64(), led: led, reached: reached, limit: c.holdLimit(), ask: c.ask}
 	cut, rest, err := round.run(c.mgr.ctx)
 	c.nextAt = time.Now().Add(rest)
 	if err != nil {
@@ -200,7 +207,7 @@ func (c *cutter) ask(ctx context.Context, leader string, req *clusterpb.HoldRequ
 	part, err := c.callHold(ctx, leader, req)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("the leader of %s does not answer within %v", kernel.Location{Group: req.Groups[0]}, maxHold)
+		return nil, fmt.Errorf("the leader of %s does not answer within %v", kernel.Location{Group: req.Groups[0]}, c.holdLimit())
 	case part.Failure != "":
 		return nil, errors.New(part.Failure)
 	}
@@ -265,7 +272,7 @@ func (c *cutter) serve(req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
 			continue
 		}
 
-		hold, err := r.Raft.Hold(maxHold)
+		hold, err := r.Raft.Hold(c.holdLimit())
 		if err != nil {
 			return nil, fmt.Errorf("%s is changing its leader", kernel.Location{Group: id})
 		}

@@ -19,6 +19,7 @@ type cutRound struct {
 	id      uint64
 	led     map[string][]uint32 // the groups, by the Raft ID of their leader; not empty
 	reached int64               // see HoldRequest.Reached
+	limit   time.Duration       // see cutter.holdLimit
 	ask     func(ctx context.Context, leader string, req *clusterpb.HoldRequest) (*clusterpb.Cut, error)
 }
 
@@ -73,11 +74,11 @@ func (r cutRound) hold(ctx context.Context, roundTrips map[string]time.Duration)
 	return min(first.earliest, second.earliest), err
 }
 
-// step sends a step to some leaders at once, and waits at most maxHold for their answers.
+// step sends a step to some leaders at once, and waits at most r.limit for their answers.
 func (r cutRound) step(ctx context.Context, step clusterpb.HoldRequest_Step, leaders []string) (*stepAnswers, error) {
 	ctx, cancel := context.WithCancel(ctx) // an expired deadline would close the shared connection
 	defer cancel()
-	defer time.AfterFunc(maxHold, cancel).Stop()
+	defer time.AfterFunc(r.limit, cancel).Stop()
 
 	all := &stepAnswers{earliest: math.MaxInt64, took: map[string]time.Duration{}}
 	var mu sync.Mutex

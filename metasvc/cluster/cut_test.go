@@ -21,7 +21,7 @@ type timedLeader struct {
 }
 
 func roundOf(leaders map[string]*timedLeader) cutRound {
-	round := cutRound{led: map[string][]uint32{}}
+	round := cutRound{led: map[string][]uint32{}, limit: minHoldLimit}
 	for name := range leaders {
 		round.led[name] = nil
 	}
