@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -53,7 +54,10 @@ type follower struct {
 	received []pendingCut // not yet taken by advance
 	failure  error        // of the last request for a cut
 
-	pending []pendingCut // oldest first; only advance uses it
+	// Only advance uses these fields.
+	pending      []pendingCut // oldest first
+	lastCutAt    time.Time    // when the last cut arrived, or run began
+	lastCutBytes int64        // the bytes that had been appended to the log by then
 }
 
 // load reads the stored state, and sets the limits for it.
@@ -94,6 +98,7 @@ func (f *follower) run(ctx context.Context) {
 	defer asking.Wait()
 	asking.Go(func() { f.requestCuts(ctx) })
 
+	f.noteCut()
 	for kernel.Sleep(ctx, pollInterval) {
 		f.setProgress(f.advance(f.progress()))
 	}
@@ -126,16 +131,39 @@ func (f *follower) takeReceived() error {
 	}
 
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.pending = append(f.pending, f.received...)
+	received, failure := f.received, f.failure
 	f.received = nil
-	return f.failure
+	f.mu.Unlock()
+
+	if len(received) > 0 {
+		f.pending = append(f.pending, received...)
+		f.noteCut()
+	}
+	return failure
+}
+
+func (f *follower) noteCut() {
+	f.lastCutAt = time.Now()
+	f.lastCutBytes = f.node.WAL.Stats().AppendedBytes
+}
+
+// logGrowsWithoutCuts reports whether the cluster goes on writing although it takes no cuts, as it does while one of its
+// data groups has no leader. Entries stay in the log until they are applied, so waiting for a cut would fill the disk.
+func (f *follower) logGrowsWithoutCuts() bool {
+	return time.Since(f.lastCutAt) >= kernel.StandbyLagLimit &&
+		f.node.WAL.Stats().AppendedBytes-f.lastCutBytes >= datadir.LogUnit(f.dir.fs, f.dir.path)
 }
 
 // advance stores the newest cut that the replicas have reached, if there is one, and returns the new progress.
 func (f *follower) advance(p progress) progress {
 	failure := f.takeReceived()
 	p.waiting = ""
+	mustApply := f.logGrowsWithoutCuts()
+	if mustApply && !p.following() {
+		f.pending = nil
+		f.limits.SetPaused(false)
+	}
+
 	if len(f.pending) > 0 {
 		newest := f.pending[len(f.pending)-1].Cut
 		if p.following() {
@@ -146,7 +174,7 @@ func (f *follower) advance(p progress) progress {
 		}
 	}
 
-	p.mustSave = p.following() && (p.mustSave || f.limits.Refused()) && !f.limits.Diverged()
+	p.mustSave = p.following() && (p.mustSave || mustApply || f.limits.Refused()) && !f.limits.Diverged()
 	if failure != nil {
 		p.waiting = failure.Error()
 	}
