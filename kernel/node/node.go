@@ -317,6 +317,7 @@ func (n *Node) Backup(ctx context.Context, request backup.Request) (backup.Repor
 		Version:     n.cfg.Version,
 		Identity:    n.Identity,
 		Objects:     n.cfg.ObjectStore,
+		Former:      n.Catalog.State().FormerClusters(),
 		DeleteDelay: n.cfg.Tier.DeleteDelay,
 		Catalog:     n.Catalog,
 		Replica:     n.Replica,

@@ -25,7 +25,7 @@ func (n *Node) openBucket() *tier.Bucket {
 		Settings: n.cfg.Tier,
 		Store:    n.cfg.ObjectStore,
 		Cluster:  n.Identity.Cluster,
-		Former:   n.Identity.FormerClusters,
+		Former:   func() []string { return n.Catalog.State().FormerClusters() },
 		ReadOnly: n.Identity.IsStandby() || n.Identity.Drill,
 		Home:     objectHome{n},
 		Logger:   n.log,

@@ -37,9 +37,9 @@ type Config struct {
 	Settings
 	Store   objectstore.Store
 	Cluster string // the cluster ID, under which the objects lie
-	// Former lists the IDs that the cluster has had before. Their objects are read until they have been copied,
-	// and never deleted.
-	Former []string
+	// Former returns the IDs that the cluster has had before, oldest first. Their objects are read until they have been
+	// copied, and never deleted. It may be nil, and must not block.
+	Former func() []string
 	// ReadOnly means that the objects belong to other nodes. This node uploads, repairs and deletes none.
 	ReadOnly bool
 	// Home records the location of the cluster's objects. If it is nil, the location of Store is not checked.
@@ -75,6 +75,10 @@ type Bucket struct {
 
 // NewBucket returns a Bucket. It sends no request.
 func NewBucket(cfg Config) *Bucket {
+	if cfg.Former == nil {
+		cfg.Former = func() []string { return nil }
+	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &Bucket{cfg: cfg, ctx: ctx, cancel: cancel, tasks: cfg.Tasks.Reporter(ctx, background.Object{})}
 	b.cache = newCache(ctx, b)
@@ -201,7 +205,7 @@ func (b *Bucket) verify(ctx context.Context, key string, r log.RemoteSegment) er
 // get reads a segment's object. If that has not been copied yet, it reads the one under a former cluster ID.
 func (b *Bucket) get(ctx context.Context, key string, pos, size int64) (io.ReadCloser, error) {
 	body, err := b.cfg.Store.Get(ctx, key, pos, size)
-	for _, former := range slices.Backward(b.cfg.Former) {
+	for _, former := range slices.Backward(b.cfg.Former()) {
 		if errors.Is(err, objectstore.ErrNotFound) {
 			body, err = b.cfg.Store.Get(ctx, former+strings.TrimPrefix(key, b.cfg.Cluster), pos, size)
 		}

@@ -2,7 +2,10 @@ package tier
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
@@ -59,25 +62,53 @@ func (m *Manager) Absent(ctx context.Context) (keys []string, err error) {
 			live = append(live, st.SegmentMeta)
 		}
 	}
-	return Absent(ctx, m.bucket.cfg.Store, m.bucket.cfg.Cluster, m.group, live)
+	cfg := &m.bucket.cfg
+	return Absent(ctx, cfg.Store, cfg.Cluster, cfg.Former(), m.group, live)
 }
 
-// Absent returns the keys of those segments of a cluster's data group that a store lacks.
-func Absent(ctx context.Context, s objectstore.Store, cluster string, group uint32, list []log.SegmentMeta) (keys []string, err error) {
-	prefix := groupPrefix(cluster, group)
-	sizes := make(map[string]int64)
-	err = s.List(ctx, prefix, func(o objectstore.Info) error {
-		sizes[o.Key] = o.Size
-		return nil
-	})
-	if err != nil {
-		return nil, err
+// Absent returns the keys of those segments of a data group that a store has neither under the cluster's ID nor under
+// one of its former IDs.
+func Absent(
+	ctx context.Context,
+	s objectstore.Store,
+	cluster string,
+	former []string,
+	group uint32,
+	list []log.SegmentMeta,
+) (keys []string, err error) {
+	list = slices.Clone(list)
+	for _, id := range append([]string{cluster}, former...) {
+		prefix := groupPrefix(id, group)
+		sizes := make(map[string]int64)
+		err = s.List(ctx, prefix, func(o objectstore.Info) error {
+			sizes[o.Key] = o.Size
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+
+		list = slices.DeleteFunc(list, func(meta log.SegmentMeta) bool { return sizes[prefix+objectName(meta)] == meta.Size })
+		if len(list) == 0 {
+			break
+		}
 	}
 
 	for _, meta := range list {
-		if key := prefix + objectName(meta); sizes[key] != meta.Size {
-			keys = append(keys, key)
-		}
+		keys = append(keys, groupPrefix(cluster, group)+objectName(meta))
 	}
 	return keys, nil
+}
+
+// Locate describes the object of a segment's key. If that has not been copied yet, it describes the one under a former
+// cluster ID. The error matches objectstore.ErrNotFound if there is neither.
+func Locate(ctx context.Context, s objectstore.Store, key string, former []string) (objectstore.Info, error) {
+	_, name, _ := strings.Cut(key, "/")
+	info, err := s.Stat(ctx, key)
+	for _, id := range slices.Backward(former) {
+		if errors.Is(err, objectstore.ErrNotFound) {
+			info, err = s.Stat(ctx, id+"/"+name)
+		}
+	}
+	return info, err
 }

@@ -67,7 +67,7 @@ func (m *Manager) FindLosses(ctx context.Context, l *log.Log, meta log.SegmentMe
 	if err := m.bucket.Outage(); err != nil {
 		return nil, err
 	}
-	info, err := m.bucket.cfg.Store.Stat(ctx, m.Key(meta))
+	info, err := Locate(ctx, m.bucket.cfg.Store, m.Key(meta), m.bucket.cfg.Former())
 	switch {
 	// A truncated object is useless, because its index is at the end.
 	case errors.Is(err, objectstore.ErrNotFound), err == nil && info.Size < meta.Size:

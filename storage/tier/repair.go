@@ -140,7 +140,7 @@ func (m *Manager) replace(ctx context.Context, l *log.Log, r log.RemoteSegment, 
 func (m *Manager) copyObject(ctx context.Context, r log.RemoteSegment) (source string, err error) {
 	cfg := &m.bucket.cfg
 	sources := []string{objectstore.BackupFileKey(cfg.Cluster, r.SHA256)}
-	for _, former := range cfg.Former {
+	for _, former := range cfg.Former() {
 		sources = append(sources, groupPrefix(former, m.group)+objectName(r.SegmentMeta),
 			objectstore.BackupFileKey(former, r.SHA256))
 	}

@@ -38,7 +38,7 @@ func (m *Manager) copyTo(ctx context.Context, group uint32, meta log.SegmentMeta
 		return nil
 	}
 
-	for _, cluster := range append([]string{cfg.Cluster}, cfg.Former...) {
+	for _, cluster := range append([]string{cfg.Cluster}, cfg.Former()...) {
 		source := groupPrefix(cluster, m.group) + objectName(meta)
 		switch err := cfg.Store.Copy(ctx, source, key); {
 		case err == nil:

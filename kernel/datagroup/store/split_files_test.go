@@ -141,7 +141,7 @@ func TestSplitCopiesTheObjectsOfAFormerClusterID(t *testing.T) {
 	})
 
 	x.config.Cluster = "d"
-	x.config.Former = []string{"c"}
+	x.config.Former = func() []string { return []string{"c"} }
 	x.restart()
 	consumeAll(t, splitOff(t, x.node, x.g, 1), id, 3*segmentRecords)
 }

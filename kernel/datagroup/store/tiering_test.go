@@ -496,7 +496,7 @@ func TestNewClusterIDCopiesTheObjectsOfTheFormerOne(t *testing.T) {
 
 	_, id := x.evictedQueue()
 	x.config.Cluster = "d"
-	x.config.Former = []string{"c"}
+	x.config.Former = func() []string { return []string{"c"} }
 	x.restart()
 	wait.Equal(t, "the copies", 3, func() int { return len(x.store.Keys("d/")) })
 
@@ -512,7 +512,7 @@ func TestReadOnlyNodeReadsTheFormerFolderAndCopiesNothing(t *testing.T) {
 
 	_, id := x.evictedQueue()
 	x.config.Cluster = "d"
-	x.config.Former = []string{"c"}
+	x.config.Former = func() []string { return []string{"c"} }
 	x.config.ReadOnly = true
 	x.restart()
 

@@ -95,6 +95,7 @@ type Source struct {
 	Identity datadir.Identity
 	Catalog  *metasvc.Catalog
 	Objects  objectstore.Store // nil if the node has none
+	Former   []string          // see catalog.State.FormerClusters
 	// DeleteDelay is how long tiered storage keeps an object that no checkpoint lists.
 	DeleteDelay time.Duration
 	// Replica returns the local replica of a data group. If there is none, Fetch opens the

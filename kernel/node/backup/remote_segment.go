@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/storage/objectstore"
+	"github.com/trivium-mq/trivium/storage/tier"
 )
 
 // objectName returns the key of a remote segment relative to its cluster's folder.
@@ -25,6 +26,7 @@ func (j *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.Re
 		return nil
 	}
 
+	key = j.locate(key)
 	if w, ok := j.to.(*bucketWriter); ok {
 		if copied, err := w.copyObject(f, key); copied || err != nil {
 			return err
@@ -59,6 +61,19 @@ func (j *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.Re
 	}
 	j.manifest.Files = append(j.manifest.Files, f)
 	return nil
+}
+
+// locate returns the key under which a segment's object can be read. After a promotion, that may still be in the folder
+// of a former cluster ID.
+func (j *job) locate(key string) string {
+	if j.node.Objects == nil || len(j.node.Former) == 0 {
+		return key
+	}
+	info, err := tier.Locate(j.ctx, j.node.Objects, key, j.node.Former)
+	if err != nil {
+		return key // a local copy may do, and otherwise the read reports the error
+	}
+	return info.Key
 }
 
 // openRemoteSegment opens the local copy of a segment, or else its object.

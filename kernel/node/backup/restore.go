@@ -218,7 +218,12 @@ func (r *restoreJob) changes(state *catalog.State) []catalog.Op {
 	if len(r.objects) > 0 {
 		location.Value = []byte(r.Objects.Location())
 	}
-	ops := []catalog.Op{location, cluster.ClearIntendedSize(), state.AddRestore(r.from.manifest.Begun.UnixMilli(), r.now().UnixMilli())}
+	ops := []catalog.Op{
+		location,
+		catalog.SetFormerClusters(nil), // a restored cluster has its own objects
+		cluster.ClearIntendedSize(),
+		state.AddRestore(r.from.manifest.Begun.UnixMilli(), r.now().UnixMilli()),
+	}
 	if r.Adjust != nil {
 		ops = append(ops, r.Adjust(state)...)
 	}

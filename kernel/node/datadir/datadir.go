@@ -50,8 +50,7 @@ type Identity struct {
 	// Cluster is the cluster ID, generated at bootstrap. It is empty until a joining node
 	// is admitted.
 	Cluster string `json:"cluster,omitempty"`
-	// FormerClusters lists the IDs that ForceNewCluster has replaced. Remote segments lie under
-	// them until they are copied.
+	// FormerClusters lists the IDs that ForceNewCluster has replaced on this node.
 	FormerClusters []string `json:"former_clusters,omitempty"`
 	// Replaces holds the node's identities in those former clusters whose nodes must stop when they meet it.
 	Replaces []cluster.Former `json:"replaces,omitempty"`

@@ -205,9 +205,9 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 		}
 	}
 
-	var more []catalog.Op
+	more := []catalog.Op{recordFormerClusters(state, file)}
 	if c.promotion != nil && c.promotion.Drill != nil {
-		more = c.promotion.Drill(state)
+		more = append(more, c.promotion.Drill(state)...)
 	}
 	if c.atCut() && c.promotion.HandedOver {
 		more = append(more, recordHandover(state, c.Former, c.Cluster))
@@ -220,6 +220,18 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 		return err
 	}
 	return cluster.Forget(fsys, dir)
+}
+
+// recordFormerClusters returns the op that adds the node's former cluster IDs to those in the catalog, where the nodes
+// that join later find them.
+func recordFormerClusters(state *catalog.State, file Identity) catalog.Op {
+	ids := state.FormerClusters()
+	for _, id := range file.FormerClusters {
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return catalog.SetFormerClusters(ids)
 }
 
 // inspectGroups returns the newest checkpoint of each ready data group that this node has, and

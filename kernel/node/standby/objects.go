@@ -3,6 +3,9 @@ package standby
 import (
 	"context"
 	"fmt"
+	"maps"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,7 +73,7 @@ func (s *Standby) absentKeys(ctx context.Context, n *node.Node, whole wholeState
 
 	evicted, err := s.dir.evicted(whole)
 	for group, segments := range evicted {
-		keys, err := tier.Absent(ctx, s.cfg.Node.ObjectStore, n.ClusterID(), group, segments)
+		keys, err := tier.Absent(ctx, s.cfg.Node.ObjectStore, n.ClusterID(), n.Catalog.State().FormerClusters(), group, segments)
 		if err != nil {
 			return nil, err
 		}
@@ -98,14 +101,47 @@ func (d directory) evicted(whole wholeState) (map[uint32][]log.SegmentMeta, erro
 	return groups, nil
 }
 
-// uncheckedObjects returns a warning if a stopped standby depends on objects, and otherwise "". Only the running standby
-// has the settings of the bucket.
-func (d directory) uncheckedObjects(whole wholeState) string {
+// missingSegments names the segment files that a closed whole state has lost, and returns "" if there are none. It
+// also counts the segments that are only in the bucket. It reads no segment.
+func (d directory) missingSegments(whole wholeState) (report string, remote int) {
 	if whole.cut == nil {
-		return ""
+		return "", 0
 	}
-	if evicted, _ := d.evicted(whole); len(evicted) == 0 { // the promotion reports a corrupt checkpoint
-		return ""
+	evicted, _ := d.evicted(whole) // the promotion reports a corrupt checkpoint
+	if whole.saved {
+		d = d.saved()
 	}
-	return "some segments have no local file, and a standby that does not run cannot check that the bucket has them\n"
+
+	for _, group := range slices.Sorted(maps.Keys(evicted)) {
+		dir := path.Join(d.path, datadir.GroupDir(group), "segments")
+		var lost []string
+		for _, meta := range evicted[group] {
+			if _, err := d.fs.Size(path.Join(dir, log.SummaryName(meta.ID))); err == nil { // an eviction leaves a summary
+				remote++
+			} else {
+				lost = append(lost, "  "+path.Join(dir, log.SegmentName(meta.ID))+"\n")
+			}
+		}
+		if len(lost) > 0 {
+			report += lacksSegments(group) + strings.Join(lost[:min(len(lost), maxNamedObjects)], "")
+		}
+	}
+	return report, remote
+}
+
+// lacksSegments returns the line of a report about a data group that has lost segment files.
+func lacksSegments(group uint32) string {
+	return fmt.Sprintf("data group %d lacks segment files, so older messages may be lost too; "+
+		"after a promotion, `trivium accept-loss` lists them\n", group)
+}
+
+// checkStopped says what a stopped standby lacks or cannot check, and returns "" if that is nothing. Only the running
+// standby has the settings of the bucket.
+func (d directory) checkStopped(whole wholeState) string {
+	report, remote := d.missingSegments(whole)
+	if remote > 0 {
+		report += fmt.Sprintf("some segments are only in the bucket (%d), which a standby that does not run cannot check; "+
+			"start it before the promotion to see missing objects, or run `trivium tiered-storage status` afterwards\n", remote)
+	}
+	return report
 }

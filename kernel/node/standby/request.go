@@ -100,7 +100,7 @@ func (d directory) serveStopped(r Request, begun bool, changes DrillChanges) (re
 		if err != nil && !r.Latest {
 			return "", err
 		}
-		report = d.uncheckedObjects(whole)
+		report = d.checkStopped(whole)
 		if r.planned() {
 			return report, refuseSwitch("the standby does not run", whole)
 		}

@@ -222,8 +222,11 @@ func (s *Standby) prepare(ctx context.Context, f *follower, r *requestFile) (pro
 	}
 
 	for _, group := range f.damagedGroups() {
-		s.report += fmt.Sprintf("data group %d lacks segment files, so older messages may be lost too; "+
-			"after a promotion, `trivium accept-loss` lists them\n", group)
+		s.report += lacksSegments(group)
+	}
+	if whole.saved && !f.progress().following() {
+		missing, _ := s.dir.missingSegments(whole)
+		s.report += missing
 	}
 	if err != nil {
 		s.dir.answer(r, s.report, err)
@@ -252,7 +255,7 @@ func (s *Standby) promote(r *requestFile) bool {
 
 // save saves the state of the closed replicas, so that they can copy.
 func (s *Standby) save() {
-	s.cfg.Node.Logger.Info().Msg("the standby needs checkpoints or new replicas; saving its last whole state first")
+	s.cfg.Node.Logger.Info().Msg("the standby cannot go on from its present state; saving its last whole state first")
 	whole, err := s.dir.whole()
 	if err == nil && (progress{wholeState: whole}).following() {
 		err = s.dir.save(whole.cut)

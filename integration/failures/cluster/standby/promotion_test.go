@@ -294,6 +294,47 @@ func TestPromoteSaysThatTheStandbyHasLostASegment(t *testing.T) {
 	}
 }
 
+func TestLostSegmentOfAStoppedStandbyIsNamedBeforeAndAfterItsPromotion(t *testing.T) {
+	s := startSites(t, flushesOften)
+	fill(t, s.first.Addresses, "jobs", 60, large, nil)
+	s.catchUp()
+	wait.AtLeast(s.patient, "the standby's segments", 3, func() int { return len(clustertest.Files(t, s.standby, ".seg")) })
+	s.loseFirstSite()
+	s.standby.Kill()
+	lost := clustertest.Files(t, s.standby, ".seg")[0]
+	harness.Must(t, os.Remove(lost))
+
+	if out, code := promote(t, s.standby); code == 0 || !strings.Contains(out, lost) {
+		t.Errorf("promote = %d, want a refusal that names %s:\n%s", code, lost, out)
+	}
+	mustPromote(t, s.standby, "--accept-loss")
+	harness.Must(t, s.standby.Run())
+
+	s.first = s.standby
+	wait.Contains(s.patient, "the status", "Topic 'jobs' has no readable copy", s.status)
+	members, _ := harness.Command(t, patience, "cluster", "status", "--url", "http://"+s.standby.HTTP)
+	if out := s.status() + members; strings.Contains(out, "catching up") {
+		t.Errorf("the status says that the only node is catching up, want only the loss:\n%s", out)
+	}
+}
+
+func TestNodeThatMissedTheRemovalOfAPromotedStandbyAsksItsPeers(t *testing.T) {
+	s := startSites(t, harness.ClusterConfig{Nodes: 3})
+	fill(t, s.first.Addresses, "jobs", 10, 10, nil)
+	s.catchUp()
+	unaware := s.Nodes[2]
+	unaware.Kill()
+	s.standby.Kill()
+	wait.NoError(s.patient, "the removal", func() error { return s.first.RemoveNode(s.standby) })
+	wait.Value(s.patient, "the status", s.status, func(out string) bool { return !strings.Contains(out, "tandby") })
+	mustPromote(t, s.standby, "--accept-loss")
+	harness.Must(t, s.standby.Run())
+
+	harness.Must(t, unaware.Run())
+
+	wantMessages(t, unaware.Addresses, "jobs", 10)
+}
+
 func TestFullDiskAtEitherSiteOnlyDelays(t *testing.T) {
 	volumes := []string{t.TempDir(), t.TempDir()}
 	for _, volume := range volumes {
