@@ -115,3 +115,26 @@ func TestFalseVerdictLosesNoConfirmedMessage(t *testing.T) {
 
 	a.Verify()
 }
+
+func TestStandbyHasNoPartInVerdicts(t *testing.T) {
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	first, standby := a.Cluster.Nodes[0], a.Cluster.NewStandby()
+	patient := wait.Within(t, clustertest.RecoveryTimeout)
+	follow := func() {
+		harness.Must(t, standby.Run())
+		harness.Must(t, first.WaitStandby(clustertest.RecoveryTimeout))
+	}
+
+	follow()
+	standby.Kill()
+	wait.Equal(patient, "the standby's state", "unreachable", func() string { return first.Standby().State })
+	follow()
+	wantNoVerdict(a, "a crash of the standby")
+
+	a.Cluster.Nodes[2].Kill()
+	wait.AtLeast(patient, "verdicts of the voters", 1, func() int { return verdicts(t, a.Nodes()) })
+	harness.Must(t, first.WaitStandby(clustertest.RecoveryTimeout))
+	if got := verdicts(t, []*harness.Node{standby}); got > 0 {
+		t.Errorf("the standby has reached %d verdicts, want none", got)
+	}
+}

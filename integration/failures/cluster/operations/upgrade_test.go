@@ -35,6 +35,7 @@ func TestUpgrade(t *testing.T) {
 		"rolling":      testRollingUpgrade,
 		"node is down": testFinalizeWithNodeDown,
 		"single node":  testSingleNodeUpgrade,
+		"standby":      testUpgradeWithStandby,
 		"new cluster":  testNewClusterOfNextRelease,
 		"without gate": testUngatedCommandStopsNode,
 	} {
@@ -179,6 +180,31 @@ func testSingleNodeUpgrade(t *testing.T, present, next string) {
 		!strings.Contains(out, installNext) {
 		t.Errorf("restoring a later backup: exit code %d, want a failure with %q\n%s", code, installNext, out)
 	}
+}
+
+// A standby follows across releases, counts for finalize, and can be promoted afterwards.
+func testUpgradeWithStandby(t *testing.T, _, next string) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Growing: true})
+	first, standby := c.Nodes[0], c.NewStandby()
+	harness.Must(t, standby.Run())
+	upgrade := func(n *harness.Node) {
+		n.Kill()
+		n.Binary = next
+		harness.Must(t, n.Run())
+		clustertest.NewHoldingClient(t, first, clustertest.QuorumQueue, "a record for the standby")
+		harness.Must(t, first.WaitStandby(clustertest.RecoveryTimeout))
+	}
+
+	upgrade(first)
+	clustertest.WantCommand(t, first, "cluster finalize", 1, fmt.Sprintf("node %d runs", standby.ID))
+	upgrade(standby)
+	clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 2")
+	recorded := awaitUpgradeTimes(t, first.Addresses, nil)
+
+	first.ExpectExit()
+	harness.ExpectOutput(t, 0, []string{"promote", "--data", standby.Dir})
+	awaitUpgradeTimes(t, standby.Addresses, recorded)
+	clustertest.WantCommand(t, standby, "cluster version", 0, "cluster version 2\n")
 }
 
 // A new cluster has the latest version of its first node, and admits no earlier release.
