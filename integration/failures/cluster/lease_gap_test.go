@@ -59,7 +59,13 @@ func TestUnroutableMandatoryPublishIsReturnedAfterAReset(t *testing.T) {
 	returns := ch.NotifyReturn(make(chan amqp.Return, 1))
 
 	repeat(func() {
-		confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "dev.999.cmd", true, false, amqp.Publishing{DeliveryMode: amqp.Persistent})
+		confirm, err := ch.PublishWithDeferredConfirm(
+			"amq.topic",
+			"dev.999.cmd",
+			true,
+			false,
+			amqp.Publishing{DeliveryMode: amqp.Persistent},
+		)
 		harness.Must(t, err)
 		if acked := confirm.Wait(); !acked || len(returns) == 0 {
 			t.Fatalf("got ack = %v after %d returns, want a return and then an ack", acked, len(returns))
