@@ -14,17 +14,24 @@ const standbyID = 9
 func (s *site) loseFirstSite() {
 	s.add(1, standbyID)
 	s.start(1)
-	s.nodes[1].ExpectExit()
 	s.await(1, "No problems", "status")
 	s.await(1, "", "queue", "create", "kept")
+	s.switchToStandby()
+	s.nodes[1].Kill()
+	harness.Must(s.t, os.RemoveAll(s.path(1, "data")))
+}
+
+// switchToStandby starts the standby, and promotes it in a planned switch.
+func (s *site) switchToStandby() {
+	for _, old := range s.nodes {
+		old.ExpectExit()
+	}
 	s.start(standbyID)
 	s.await(1, "is following", "cluster", "status")
 
 	if out, code := harness.Command(s.t, 6*harness.Timeout, "promote", "--data", s.path(standbyID, "data")); code != 0 {
 		s.t.Fatalf("promote: got exit code %d and %q, want 0", code, out)
 	}
-	s.nodes[1].Kill()
-	harness.Must(s.t, os.RemoveAll(s.path(1, "data")))
 }
 
 func TestNodeThatIsAddedAfterAPromotionJoinsThePromotedNode(t *testing.T) {
@@ -58,4 +65,27 @@ func TestPromotedNodeReportsANewClusterAtTheFirstSite(t *testing.T) {
 
 	s.await(standbyID, "kept", "queue", "list")
 	s.awaitExit(standbyID, 1, "separate clusters", "status")
+}
+
+func TestNodeThatReplacesThreeWarnsUntilItHasGrown(t *testing.T) {
+	s := newSite(t)
+	s.grow()
+	s.add(standbyID)
+	s.switchToStandby()
+
+	s.await(standbyID, "It is meant to have at least 3", "status")
+	s.start(standbyID)
+	s.await(standbyID, "Add nodes", "status")
+
+	s.add(4, 5)
+	s.start(4)
+	s.start(5)
+	s.await(standbyID, "No problems", "status")
+}
+
+func TestNodeThatReplacesASingleNodeDoesNotWarn(t *testing.T) {
+	s := newSite(t)
+	s.loseFirstSite()
+
+	s.await(standbyID, "No problems", "status")
 }

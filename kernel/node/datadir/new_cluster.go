@@ -212,6 +212,9 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 	if c.atCut() && c.promotion.HandedOver {
 		more = append(more, recordHandover(state, c.Former, c.Cluster))
 	}
+	if c.promotion != nil && c.promotion.Drill == nil {
+		more = append(more, recordFormerSize(state)...)
+	}
 	if err == nil {
 		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID(), now, more...)
 	}
@@ -297,6 +300,22 @@ func (c *NewCluster) inspectGroups(
 		return nil, fmt.Errorf("%w: segment files are missing or corrupt on this node (%d)", ErrIncomplete, len(c.Lacks))
 	}
 	return kept, nil
+}
+
+// recordFormerSize returns the ops that make the size of the replaced cluster the intended size, so that a promoted
+// node reports its missing replicas. A repeated promotion finds no members, and keeps the recorded size.
+func recordFormerSize(state *catalog.State) []catalog.Op {
+	members := 0
+	state.Nodes(func(n *catalog.Node) {
+		if !n.Leaving {
+			members++
+		}
+	})
+
+	if members < 2 {
+		return nil
+	}
+	return []catalog.Op{cluster.SetIntendedSize(members)}
 }
 
 // inspect adds the other members of a group to Others, and returns its newest checkpoint and

@@ -54,6 +54,13 @@ func fewNodes(status *kernel.ClusterStatus, seeds []string, intended int) []Prob
 		p.Message += fmt.Sprintf(" No member has these addresses of cluster.join: %s.", strings.Join(missing, ", "))
 	}
 
+	// A promoted standby has no seeds. It cannot use `cluster shrink 1`, which keeps only the node with the ID 1.
+	if members == 1 && len(missing) == 0 {
+		p.Advice = "Add nodes that have this node's address in cluster.join. " +
+			`If one node is intended, send {"size": 1} to PUT /api/cluster/intended-size.`
+		return []Problem{p}
+	}
+
 	p.Advice = "Start the missing nodes. If they run, their logs say why they cannot join."
 	if members != 2 {
 		p.Advice += " If this size is intended, shorten cluster.join and restart the nodes, or see `trivium cluster shrink --help`."
