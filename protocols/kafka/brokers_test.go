@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -35,6 +36,24 @@ func TestNodeWithoutAMajoritySendsItsClientsToOtherBrokers(t *testing.T) {
 		}
 	}
 	p.wantClosed()
+}
+
+func TestClientHasTimeToProcessMetadataBeforeItsConnectionCloses(t *testing.T) {
+	n := newFake()
+	addr, _ := start(t, n, func(*Config) {})
+	p := dial(t, addr)
+	p.createTopic("orders", 1)
+	req := &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: new("orders")}}}
+	n.loseLease(kernel.NewError(kernel.CodeUnavailable, "no majority"), nil)
+	ask[*kmsg.MetadataResponse](p, req)
+
+	asked := time.Now()
+	ask[*kmsg.MetadataResponse](p, req)
+	p.wantClosed()
+
+	if got := time.Since(asked); got < metadataLinger {
+		t.Errorf("the time from the last Metadata request to the close: got %v, want at least %v", got, metadataLinger)
+	}
 }
 
 // Metadata lists all nodes, and the connected node with the address that the client
