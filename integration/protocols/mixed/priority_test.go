@@ -2,6 +2,7 @@ package mixed
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
@@ -61,5 +62,38 @@ func TestPriorityQueueAcrossProtocols(t *testing.T) {
 
 	if got != "abcdef" {
 		t.Errorf("Kafka read %q, want %q", got, "abcdef")
+	}
+}
+
+// Spring AMQP sends priority 0 with every message. Kafka records without a priority must not overtake those, or a full
+// queue would drop the newer messages.
+func TestKafkaBatchWithoutPrioritiesKeepsPublishOrder(t *testing.T) {
+	t.Parallel()
+	for name, codec := range map[string]kgo.CompressionCodec{"zstd": kgo.ZstdCompression(), "none": kgo.NoCompression()} {
+		t.Run(name, func(t *testing.T) {
+			q := newJobQueue(t, amqp.Table{"x-max-length": 3})
+			kafka := q.DialKafka(t, kgo.DefaultProduceTopic(q.name), kgo.ProducerBatchCompression(codec))
+			produce := func(id string, headers ...kgo.RecordHeader) {
+				value := id + strings.Repeat(" priority", 100)
+				harness.Must(t, kafka.ProduceSync(t.Context(), &kgo.Record{Value: []byte(value), Headers: headers}).FirstErr())
+			}
+			expect := func(ids string) {
+				for _, want := range []byte(ids) {
+					if got := q.get().Body[0]; got != want {
+						t.Fatalf("next message: got %c, want %c", got, want)
+					}
+				}
+			}
+
+			produce("a", kgo.RecordHeader{Key: "priority", Value: []byte("0")})
+			produce("b", kgo.RecordHeader{Key: "priority", Value: []byte("0")})
+			produce("c")
+			produce("d")
+			expect("bcd")
+
+			produce("e")
+			produce("f", kgo.RecordHeader{Key: "priority", Value: []byte("9")})
+			expect("fe")
+		})
 	}
 }
