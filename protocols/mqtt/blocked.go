@@ -29,7 +29,7 @@ import (
 //     a dead client.
 //
 // The buffer of a bridge grows within the blockedBudget, because its acknowledgements follow all the publishes that it
-// has in flight.
+// has in flight. At its limit, the publishes with QoS 0 are discarded, as they are in an alarm without a blocked publish.
 //
 // The wait ends with the alarm or with the connection. In the second case the publish is not answered, and no later
 // publish of the connection is stored, so the client can repeat them in order.
@@ -194,7 +194,10 @@ func (c *conn) readWhileBlocked(ctx context.Context, buffer *bridgeBuffer) error
 			return err
 		}
 		// ctx is checked after the deadline is set; see checkOpen.
-		if ctx.Err() != nil || !c.mayReadAhead() {
+		if ctx.Err() != nil {
+			return nil
+		}
+		if hasRoom := c.mayReadAhead() || (c.isBridge() && c.discardBufferedQoS0() && c.mayReadAhead()); !hasRoom {
 			return nil
 		}
 
@@ -203,7 +206,7 @@ func (c *conn) readWhileBlocked(ctx context.Context, buffer *bridgeBuffer) error
 		switch {
 		case err == nil:
 		case errors.Is(err, wire.ErrBufferFull):
-			if !c.isBridge() || !buffer.grow() {
+			if hasRoom := c.isBridge() && (buffer.grow() || c.discardBufferedQoS0()); !hasRoom {
 				return nil
 			}
 		case !errors.Is(err, os.ErrDeadlineExceeded):
@@ -226,6 +229,36 @@ func (c *conn) mayReadAhead() bool {
 		return false
 	})
 	return packets < maxBridgePackets
+}
+
+// discardBufferedQoS0 discards the publishes with QoS 0 behind a blocked publish, and reports whether there were any.
+func (c *conn) discardBufferedQoS0() bool {
+	discarded := c.reader.Pull(func(first byte, body []byte) bool {
+		var m wire.Message
+		if first>>4 != wire.Publish || m.Parse(c.version, first, body) != nil || !c.isDispensable(&m) {
+			return false
+		}
+
+		c.discardPublish(string(m.Topic), errBehindBlocked)
+		return true
+	})
+	return discarded > 0
+}
+
+// isDispensable reports whether a publish has QoS 0, cannot be the client's status, and defines no topic alias.
+func (c *conn) isDispensable(m *wire.Message) bool {
+	hasName := len(m.Topic) > 0
+	mayBeStatus := m.Retain && (!hasName || string(m.Topic) == c.retainedWill)
+	if m.QoS > 0 || mayBeStatus {
+		return false
+	}
+
+	for m.Properties.Next() {
+		if hasName && m.Properties.ID == wire.PropTopicAlias {
+			return false
+		}
+	}
+	return true
 }
 
 // bridgeBuffer accounts for the growth of a bridge's read buffer while one publish is blocked.

@@ -25,8 +25,12 @@ type smallNodes struct {
 
 func startSmallNodes(t *testing.T, count int) smallNodes { return startOnVolumes(t, count, "512m") }
 
-func startOnVolumes(t *testing.T, count int, size string) (s smallNodes) {
-	config := harness.ClusterConfig{Nodes: count, Guest: true, DataGroups: 1, Args: []string{"--disk-low", "192MiB"}}
+func startOnVolumes(t *testing.T, count int, size string) smallNodes {
+	return startWithGroups(t, count, 1, size)
+}
+
+func startWithGroups(t *testing.T, count, groups int, size string) (s smallNodes) {
+	config := harness.ClusterConfig{Nodes: count, Guest: true, DataGroups: groups, Args: []string{"--disk-low", "192MiB"}}
 	for i := range count {
 		s.volumes = append(s.volumes, smallVolume(t, size))
 		config.Dirs = append(config.Dirs, filepath.Join(s.volumes[i], "data"))
@@ -200,6 +204,41 @@ func TestBridgeWithLargePublishesDrainsItsBacklog(t *testing.T) {
 			for range inFlight {
 				bridge.Want(wire.Puback)
 			}
+			bridge.Ping()
+		})
+	}
+}
+
+// The small messages exceed the number of packets that may wait, and the large ones their memory.
+func TestBridgeThatKeepsSendingQoS0DrainsItsBacklog(t *testing.T) {
+	slow.Skip(t)
+	for _, size := range []int{10, 4000} {
+		t.Run(fmt.Sprint(size, " bytes"), func(t *testing.T) {
+			const backlog = 200
+			volume := smallVolume(t, "512m")
+			b := harness.Start(t, "--data", volume, "--disk-low", "192MiB", "--memory-limit", "256MiB")
+			login := wiretest.ConnectRequest{Version: wire.V5, ClientID: "edge", SessionExpiry: 3600, ReceiveMaximum: 20}
+			bridge := wiretest.Open(t, b.MQTT, login)
+			bridge.Subscribe(wire.Filter{Name: "down", QoS: 1, Options: wire.OptionNoLocal})
+			device := wiretest.Open(t, b.MQTT, wiretest.ConnectRequest{Version: wire.V5, Clean: true})
+			for range backlog {
+				device.Publish("down", "x")
+			}
+			empty := fill(t, volume, 150<<20)
+			wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
+
+			blocked, _, _ := (&wire.Frame{Version: wire.V5, Topic: []byte("up"), QoS: 1, ID: 1}).Append(nil)
+			reading, _, _ := (&wire.Frame{Version: wire.V5, Topic: []byte("up"), Payload: make([]byte, size)}).Append(nil)
+			bridge.Send(blocked)
+			for range 20_000 {
+				bridge.Send(reading)
+			}
+
+			for range backlog {
+				bridge.WantMessages(true, "x")
+			}
+			empty()
+			bridge.Want(wire.Puback)
 			bridge.Ping()
 		})
 	}
