@@ -76,7 +76,7 @@ type Retention struct {
 	// DefaultDedup, negative = not at all.
 	Dedup time.Duration
 	// Evictable marks the default replay history of a queue, which the node's
-	// retention budget may delete before Age or Bytes is reached. Every other
+	// retention budget or a disk alarm may delete early. Every other
 	// retention is kept even if the disk fills up.
 	Evictable bool
 	// Compaction is derived from the topic's settings; see TopicConfig.Cleanup. It is zero

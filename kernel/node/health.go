@@ -45,6 +45,7 @@ func (n *Node) watchAlarms() {
 			s := n.Cluster.DiskShortage()
 			n.Alarms.SetLowLeader(s.Leader)
 			n.Alarms.SetQuorumFree(s.QuorumFree)
+			n.Alarms.SetMissing(s.Missing)
 			n.Alarms.SetReplicas(s.Voters > 0, !s.NoReserve, s.Short, s.Voters)
 		}
 		select {

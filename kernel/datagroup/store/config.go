@@ -74,6 +74,9 @@ type Config struct {
 	// QuorumFree returns the disk space in bytes that a quorum of the replicas has free. ok is false unless too many of them
 	// are low on space. It must not block, and may be nil.
 	QuorumFree func() (free int64, ok bool)
+	// QuorumMissing returns how many bytes each replica must free until a quorum of them is not low on space. It is 0 if
+	// they have such a quorum. It must not block, and may be nil.
+	QuorumMissing func() int64
 	// CreateReplica creates the node's replica of a group that is split off. It calls write with an empty
 	// directory and log, unless the node has or had a replica of that group. After an error or a crash,
 	// the replica must be complete or absent. Only a group that is split needs it.

@@ -265,6 +265,7 @@ func (rep *Replica) tick() {
 	rep.disk.check()
 	if rep.snapshots != nil {
 		rep.budget.update(rep.fsm.Log().Segments(), rep.fsm.Log().LinkOverhead(), rep.shards)
+		rep.evictor.tick(rep)
 		rep.snapshots.WakeForIndex()
 		rep.cfg.WAL.SetSpace(rep.disk.logSpace())
 	}

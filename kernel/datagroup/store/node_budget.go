@@ -11,8 +11,9 @@ import (
 type NodeBudget struct {
 	leaders atomic.Int64 // groups that this node leads
 
-	mu   sync.Mutex
-	live map[*budget]int64 // live bytes in each group's segments
+	mu    sync.Mutex
+	live  map[*budget]int64 // live bytes in each group's segments
+	gains map[*budget]int64 // bytes that each group could free in a disk alarm, if there are any
 }
 
 // inFlight returns one leader's part of limit.
@@ -52,6 +53,40 @@ func (b *NodeBudget) retention(group *budget, live, total int64) int64 {
 	return total / int64(len(others)+1)
 }
 
+// reportGain records how many bytes a group could free by evicting its history, and returns the sum of all groups.
+func (b *NodeBudget) reportGain(group *budget, bytes int64) (total int64) {
+	if b == nil {
+		return bytes
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.gains == nil {
+		b.gains = map[*budget]int64{}
+	}
+	b.gains[group] = bytes
+	if bytes == 0 {
+		delete(b.gains, group)
+	}
+
+	for _, gain := range b.gains {
+		total += gain
+	}
+	return total
+}
+
+// rewriteRoom returns one group's part of room, because the groups that evict history rewrite their segments at once.
+func (b *NodeBudget) rewriteRoom(room int64) int64 {
+	if b == nil {
+		return room
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return room / int64(max(len(b.gains), 1))
+}
+
 // leave releases the part of a closed group.
 func (b *NodeBudget) leave(group *budget) {
 	if b == nil {
@@ -60,6 +95,7 @@ func (b *NodeBudget) leave(group *budget) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.live, group)
+	delete(b.gains, group)
 }
 
 // setLeading stores the term in which the group leads, or 0, and returns the previous value.

@@ -39,6 +39,7 @@ type Replica struct {
 	spiller     *spiller // nil unless an in-memory group has a file system
 	disk        disk
 	reserve     reserveKeeper
+	evictor     evictor
 	budget      budget
 	kv          *kvstate.State
 	fetcher     *repair.Fetcher

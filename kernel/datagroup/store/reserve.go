@@ -1,10 +1,12 @@
 package store
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -21,6 +23,8 @@ import (
 //     precede and follow each merge, because a file is removed only when no checkpoint needs it.
 //
 // Neither step deletes a record, and each starts only if its output fits on the leader and on a quorum.
+//
+// The second step also frees the files of the history that the evictor has deleted.
 
 const (
 	// stalledTicks is how many ticks a move must last to count as stalled.
@@ -39,8 +43,9 @@ type reserveKeeper struct {
 	moves map[kernel.TopicID]int // how many ticks the current move of each delay topic has lasted
 
 	// These belong to the tick.
-	flushes int // proposed since the stall began, or since the last merge
-	merges  int // proposed since the stall began
+	wasStalled bool
+	flushes    int // proposed since the stall began, or since the last merge
+	merges     int // proposed since the stall began
 }
 
 // BeginMove reports that records of a topic are being appended elsewhere, and will then be trimmed. If that stalls in a disk
@@ -74,18 +79,26 @@ func (k *reserveKeeper) tick() (stalled []kernel.TopicID) {
 			stalled = append(stalled, topic)
 		}
 	}
-	if len(stalled) == 0 {
-		k.flushes = 0
-		k.merges = 0
-	}
 	return stalled
 }
 
-// restoreReserve proposes a flush or a merge if the delay service needs one, and reports whether it did. The leader calls it
-// at each tick.
+// restart allows the flushes and merges again, because more records have been trimmed.
+func (k *reserveKeeper) restart() {
+	k.flushes = 0
+	k.merges = 0
+}
+
+// restoreReserve proposes a flush or a merge if the delay service or the evictor needs one, and reports whether it did. The
+// leader calls it at each tick.
 func (rep *Replica) restoreReserve() bool {
 	k := &rep.reserve
 	stalled := k.tick()
+	if isStalled := len(stalled) > 0; isStalled != k.wasStalled {
+		k.wasStalled = isStalled
+		k.restart()
+	}
+	trimmed := slices.Concat(stalled, rep.evictor.evicted)
+
 	free, floor := rep.Disk()
 	isShort := rep.disk.low.Load()
 	if rep.cfg.QuorumFree != nil {
@@ -99,17 +112,20 @@ func (rep *Replica) restoreReserve() bool {
 
 	wanted := k.wanted.Swap(false)
 	room := segmentRoom(free, floor)
+	if !wanted && len(stalled) == 0 {
+		room = rep.cfg.Budget.rewriteRoom(room)
+	}
 	switch {
-	case !isShort || rep.fsm.Log().HeadBytes() > room:
+	case !isShort || flushSize(rep.fsm) > room:
 		return false
 	case wanted && rep.keptLogBytes() >= rep.limits.FlushBytes/minReleasedFraction:
 		rep.snapshots.ProposeFlush()
-	case len(stalled) == 0:
+	case len(trimmed) == 0:
 		return false
 	case k.flushes < releasingFlushes:
 		k.flushes++
 		rep.snapshots.ProposeFlush()
-	case k.merges < maxStallMerges && rep.snapshots.MergeForSpace(rep.clock.mono(), rep.logsOf(stalled), room):
+	case k.merges < maxStallMerges && rep.snapshots.MergeForSpace(rep.clock.mono(), rep.logsOf(trimmed), room):
 		k.merges++
 		k.flushes = 0
 	default:
@@ -117,6 +133,10 @@ func (rep *Replica) restoreReserve() bool {
 	}
 	return true
 }
+
+// flushSize estimates the size of the next flush while none is running. HeadBytes alone counts a shared batch once for each
+// partition.
+func flushSize(m *fsm.Machine) int64 { return min(m.Log().HeadBytes(), m.Unflushed()) }
 
 // segmentRoom returns the size of the largest segment that may be written. The rest of the free space is for the checkpoint
 // and for errors of the estimate.

@@ -156,7 +156,11 @@ func (s *shard) trimHistory(p *partition, part float64) {
 		}
 		end = min(at, end)
 	}
+	s.evictBelow(p, end)
+}
 
+// evictBelow gives up a partition's default replay history below an offset, which must be within that history.
+func (s *shard) evictBelow(p *partition, end int64) {
 	_, owned := s.floors(p)
 	if end > owned {
 		p.expire(end)

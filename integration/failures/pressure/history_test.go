@@ -1,0 +1,180 @@
+package pressure
+
+import (
+	"crypto/rand"
+	"fmt"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/integration/support/wait"
+)
+
+// historyVolume has files of the full size, and a retention budget of 220 MiB.
+const historyVolume = "1100m"
+
+// declareInGroups declares queues with the default retention in the data groups, in turn.
+func declareInGroups(t *testing.T, p *producer, count, groups int) (queues []string) {
+	for i := range count {
+		q, err := p.ch.QueueDeclare(fmt.Sprint("jobs", i), true, false, false, false, amqp.Table{"x-data-group": i%groups + 1})
+		harness.Must(t, err)
+		queues = append(queues, q.Name)
+	}
+	return queues
+}
+
+func incompressible(size int) []byte {
+	body := make([]byte, size)
+	_, _ = rand.Read(body) // never fails
+	return body
+}
+
+// consumeAll acknowledges count messages of each queue.
+func (s smallNodes) consumeAll(t *testing.T, count int, queues ...string) {
+	t.Helper()
+	acknowledged := make(chan error, count*len(queues))
+	for _, queue := range queues {
+		_, ch := s.DialAMQP(t)
+		harness.Must(t, ch.Qos(20, 0, false))
+		deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
+		harness.Must(t, err)
+		closed := ch.NotifyClose(make(chan *amqp.Error, 1))
+		go func() {
+			for d := range deliveries {
+				acknowledged <- d.Ack(false)
+			}
+			acknowledged <- fmt.Errorf("the consumer of %s has ended: %v", queue, <-closed)
+		}()
+	}
+
+	for done := range cap(acknowledged) {
+		select {
+		case err := <-acknowledged:
+			harness.Must(t, err)
+		case <-time.After(2 * time.Minute):
+			t.Fatalf("got %d messages, want %d", done, cap(acknowledged))
+		}
+	}
+}
+
+func (s smallNodes) awaitNoAlarm(t *testing.T) {
+	t.Helper()
+	wait.For(wait.Within(t, 2*time.Minute), "the end of the alarm", func() bool { return !s.HasAlarm(t) })
+}
+
+// wantWhole checks that no record of some topics has been deleted.
+func (s smallNodes) wantWhole(t *testing.T, topics ...string) {
+	t.Helper()
+	offsets, err := kadm.NewClient(s.DialKafka(t)).ListStartOffsets(t.Context(), topics...)
+	harness.Must(t, err)
+	harness.Must(t, offsets.Error())
+	for _, topic := range topics {
+		if got := offsets[topic][0].Offset; got != 0 {
+			t.Errorf("start offset of %s: got %d, want 0", topic, got)
+		}
+	}
+}
+
+// The backlog shares its segments with a queue whose retention is set, and with one that nobody consumes.
+func TestConsumingTheBacklogEndsTheDiskAlarm(t *testing.T) {
+	slow.Skip(t)
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			const size = 128 << 10
+			each := 180 << 20 / size / nodes
+			s := startWithGroups(t, nodes, nodes, historyVolume)
+			p := newProducer(t, s.Addresses)
+			queues := declareInGroups(t, p, nodes, nodes)
+			harness.Declare(t, p.ch, "waiting")
+			_, err := p.ch.QueueDeclare("kept", true, false, false, false, amqp.Table{"x-retention": "24h"})
+			harness.Must(t, err)
+			for range each {
+				for _, queue := range queues {
+					p.publish(t, queue, incompressible(size))
+				}
+				p.publish(t, "waiting", nil)
+				confirmed(t, p.publish(t, "kept", incompressible(size+size/4)))
+			}
+			s.fill(t, 150<<20)
+
+			s.consumeAll(t, each, append(queues, "kept")...)
+
+			s.awaitNoAlarm(t)
+			confirmed(t, p.publish(t, "waiting", nil))
+			s.wantWhole(t, "kept", "waiting")
+		})
+	}
+}
+
+func TestDiskAlarmDeletesNoHistoryInVain(t *testing.T) {
+	slow.Skip(t)
+	for name, c := range map[string]struct {
+		nodes, mebibytes int
+		free             int64
+		queues           []string
+	}{
+		"too little history":            {1, 30, 60 << 20, []string{"jobs"}},
+		"another queue needs the bytes": {1, 150, 110 << 20, []string{"jobs", "waiting"}},
+		"a majority has space":          {3, 150, 110 << 20, []string{"jobs"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startOnVolumes(t, c.nodes, historyVolume)
+			p := newProducer(t, s.Addresses)
+			for _, queue := range c.queues {
+				harness.Declare(t, p.ch, queue)
+				harness.Must(t, p.ch.QueueBind(queue, "", "amq.fanout", false, nil))
+			}
+			for range c.mebibytes {
+				harness.PublishConfirmed(t, p.ch, "amq.fanout", "", amqp.Publishing{Body: incompressible(1 << 20)})
+			}
+			s.consumeAll(t, c.mebibytes, "jobs")
+
+			s.volumes = s.volumes[:1]
+			s.fill(t, c.free)
+
+			tick := time.Tick(3 * time.Second)
+			for range 5 { // two rounds of eviction
+				<-tick
+				s.wantWhole(t, c.queues...)
+			}
+		})
+	}
+}
+
+// Each due job is stored once in every data group, so the delivered jobs take more space than the waiting ones free.
+// The space must come from the history of earlier jobs.
+func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
+	slow.Skip(t)
+	for _, c := range []struct{ nodes, groups, queues int }{{1, 1, 10}, {3, 3, 3}} {
+		t.Run(fmt.Sprint(c.nodes, " nodes with ", c.groups, " groups"), func(t *testing.T) {
+			const earlierJobs, jobs = 60, 100
+			s := startWithGroups(t, c.nodes, c.groups, historyVolume)
+			p := newProducer(t, s.Addresses)
+			delayed := amqp.Table{"x-delayed-type": "fanout"}
+			harness.Must(t, p.ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, delayed))
+			queues := declareInGroups(t, p, c.queues, c.groups)
+			for _, queue := range queues {
+				harness.Must(t, p.ch.QueueBind(queue, "", "later", false, nil))
+			}
+			for range earlierJobs {
+				harness.PublishConfirmed(t, p.ch, "later", "", amqp.Publishing{Body: incompressible(1 << 20)})
+			}
+			for _, volume := range s.volumes { // filling is slow, and must be done before the jobs are due
+				fill(t, volume, 450<<20)
+			}
+			for range jobs {
+				job := amqp.Publishing{Body: incompressible(1 << 20), Headers: amqp.Table{"x-delay": 40_000}}
+				harness.PublishConfirmed(t, p.ch, "later", "", job)
+			}
+
+			s.fill(t, 150<<20)
+
+			s.consumeAll(t, earlierJobs+jobs, queues...)
+			s.awaitNoAlarm(t)
+		})
+	}
+}
