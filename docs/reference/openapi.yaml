@@ -743,6 +743,10 @@ paths:
       summary: Import definitions
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
         - name: dry_run
           in: query
           description: Changes nothing, and lists the problems.
@@ -770,6 +774,10 @@ paths:
       summary: Import definitions
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
         - name: dry_run
           in: query
           description: Changes nothing, and lists the problems.
@@ -925,6 +933,10 @@ paths:
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
         - {$ref: '#/components/parameters/vhost'}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
         - name: dry_run
           in: query
           description: Changes nothing, and lists the problems.
@@ -953,6 +965,10 @@ paths:
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
         - {$ref: '#/components/parameters/vhost'}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
         - name: dry_run
           in: query
           description: Changes nothing, and lists the problems.
@@ -1142,6 +1158,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/ExchangeLogSettings'}}}
       responses:
@@ -1380,6 +1400,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RewindSettings'}}}}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/health/checks/alarms:
@@ -2221,6 +2245,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
       responses:
         "201": {description: Created}
@@ -2234,6 +2262,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/operator-policies/{vhost}/{name}/matches:
     post:
@@ -2244,6 +2276,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
       responses:
         "200":
@@ -2602,6 +2638,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
       responses:
         "201": {description: Created}
@@ -2615,6 +2655,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/policies/{vhost}/{name}/matches:
     post:
@@ -2625,6 +2669,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
       responses:
         "200":
@@ -3785,6 +3833,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
         - name: If-None-Match
           in: header
           description: With *, the request fails if the topic exists.
@@ -3847,6 +3899,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: keep_messages
+          in: query
+          description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
+          schema: {type: boolean}
       requestBody:
         content:
           application/json:

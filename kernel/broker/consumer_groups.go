@@ -74,22 +74,23 @@ func (c *Conn) Offsets(ctx context.Context, group string) ([]consumergroup.Offse
 // ResetOffsets commits a position in every partition of the topics in which a group has offsets;
 // if only is not empty, just in that topic. It also needs read permission on the topics. The
 // caller must ensure that the group has no members, which would overwrite the offsets. It returns
-// by how many offsets the group moves back. Errors: CodeNotFound, CodeInvalid, CodeAccessRefused.
-func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position) (restored int64, err error) {
+// by how many offsets the group moves back, and as Discarded how many retained ones it skips.
+// With dryRun, it only counts. Errors: CodeNotFound, CodeInvalid, CodeAccessRefused.
+func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position, dryRun bool) (moved kernel.Rewound, _ error) {
 	if to.Value < 0 {
-		return 0, kernel.Errorf(kernel.CodeInvalid, "position", "",
+		return moved, kernel.Errorf(kernel.CodeInvalid, "position", "",
 			"the position must be start, end, or a non-negative offset or time")
 	}
 
 	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
-		return 0, err
+		return moved, err
 	}
 	current, err := c.Offsets(ctx, group)
 	if err != nil {
-		return 0, err
+		return moved, err
 	}
 	if len(current) == 0 {
-		return 0, kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'",
+		return moved, kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'",
 			group, c.Tenant().Name())
 	}
 
@@ -100,11 +101,15 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 			continue
 		}
 		if err := c.Allow(kernel.Read, topology.KindTopic, topic.Name); err != nil {
-			return 0, err
+			return moved, err
 		}
 		offsets, err := c.offsetsAt(ctx, topic, to)
 		if err != nil {
-			return 0, err
+			return moved, err
+		}
+		starts, err := c.offsetsAt(ctx, topic, kernel.Position{Kind: kernel.AtStart})
+		if err != nil {
+			return moved, err
 		}
 
 		for _, old := range current[i:] {
@@ -112,7 +117,8 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 				break
 			}
 			if int(old.Partition) < len(offsets) {
-				restored += max(old.Offset-offsets[old.Partition], 0)
+				moved.Restored += max(old.Offset-offsets[old.Partition], 0)
+				moved.Discarded += max(offsets[old.Partition]-max(old.Offset, starts[old.Partition]), 0)
 			}
 		}
 		for partition, offset := range offsets {
@@ -125,8 +131,11 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 		}
 	}
 	if len(commits) == 0 {
-		return 0, kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'",
+		return moved, kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'",
 			group, only)
 	}
-	return restored, c.b.ConsumerGroups.Reset(ctx, c.Tenant().Name(), group, commits)
+	if dryRun {
+		return moved, nil
+	}
+	return moved, c.b.ConsumerGroups.Reset(ctx, c.Tenant().Name(), group, commits)
 }

@@ -120,6 +120,12 @@ func (c *httpCaller) importFile(req *api.ImportRequest, f *definitions.File) err
 		return nil
 	}
 
+	if req.KeepMessages {
+		if err := refuseLosses(p.Losses(c.ctx)...); err != nil {
+			return err
+		}
+	}
+
 	if err := c.withoutTimeout(p.Apply); err != nil {
 		return err
 	}

@@ -78,6 +78,12 @@ func putExchangeLog(c *caller, req *api.PutExchangeLogRequest) (api.PutResult, e
 				return err
 			}
 		}
+		if existed && req.Body.Retention != nil {
+			if err := c.guardTopic(req.LossGuard, conn, spec.Name, nil, req.Body.Retention); err != nil {
+				return err
+			}
+		}
+
 		log := topology.ExchangeLogSpec{Exchange: exchange, Topic: spec, Owner: kernel.NewOwner(req.Body.User)}
 		if created, err = conn.PutExchangeLog(log); err != nil {
 			return err

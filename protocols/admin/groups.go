@@ -160,6 +160,10 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 		return api.NoContent{}, err
 	}
 
+	if req.KeepMessages && (req.Body.Discard || to.Kind == kernel.AtEnd) {
+		return api.NoContent{}, rest.BadRequest("keep_messages cannot be combined with discard, or with a move to the end")
+	}
+
 	audited := fields{"to": string(req.Body.To)}
 	if req.Body.Discard {
 		audited["discard"] = true
@@ -185,7 +189,16 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 		}
 
 		c.Header().Set(api.GroupKindHeader, "kafka")
-		res.Restored, err = conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
+		if req.KeepMessages {
+			if res, err = conn.ResetOffsets(c.ctx, name, req.Body.Topic, to, true); err != nil {
+				return err
+			}
+			if res.Discarded > 0 {
+				return refuseLosses(fmt.Sprintf("group '%s' would skip %d of its unread records", name, res.Discarded))
+			}
+		}
+
+		res, err = conn.ResetOffsets(c.ctx, name, req.Body.Topic, to, false)
 		return err
 	})
 	if err == nil {

@@ -24,6 +24,10 @@ func matchPolicy(operator bool) handler[api.PutPolicyRequest, *match.Report] {
 		}
 
 		p.Author = c.policyAuthor(p.Tenant)
+		if err := c.guardPolicy(req.LossGuard, p); err != nil {
+			return nil, err
+		}
+
 		report, err := match.Policy(c.ctx, c.s.broker.View, p)
 		return &report, err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -65,6 +66,9 @@ func putPolicy(operator bool) handler[api.PutPolicyRequest, api.PutResult] {
 		if err := c.s.topology.CheckPolicyDenials(p); err != nil {
 			return api.PutResult{}, err
 		}
+		if err := c.guardPolicy(req.LossGuard, p); err != nil {
+			return api.PutResult{}, err
+		}
 
 		_, absent := c.s.topology.Policy(p.Tenant, operator, p.Name)
 		if err := c.s.topology.PutPolicy(c.ctx, p); err != nil {
@@ -74,8 +78,13 @@ func putPolicy(operator bool) handler[api.PutPolicyRequest, api.PutResult] {
 	}
 }
 
-func deletePolicy(operator bool) handler[api.ObjectPath, api.NoContent] {
-	return func(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+func deletePolicy(operator bool) handler[api.DeletePolicyRequest, api.NoContent] {
+	return func(c *caller, req *api.DeletePolicyRequest) (api.NoContent, error) {
+		drop := func(d *match.Draft) { d.DropPolicy(req.VHost, operator, req.Name) }
+		if err := c.guardChange(req.LossGuard, req.VHost, drop); err != nil {
+			return api.NoContent{}, err
+		}
+
 		err := c.s.topology.DropPolicy(c.ctx, req.VHost, operator, req.Name)
 		if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
 			return api.NoContent{}, rest.ErrNotFound

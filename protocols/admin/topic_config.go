@@ -48,6 +48,10 @@ func putTopicConfig(c *caller, req *api.PutTopicConfigRequest) (api.NoContent, e
 		if ok && req.Items != nil {
 			update.Changes = editedSettings(c.s.describeConfig(t), req.Items)
 		}
+		if err := c.guardTopic(req.LossGuard, conn, name, update.Changes, nil); err != nil {
+			return err
+		}
+
 		grow := ok && req.Body.Partitions != nil && req.Body.Partitions.Int32() != t.Partitions
 		if grow { // so that an invalid request changes nothing
 			if err := conn.AddPartitions(name, req.Body.Partitions.Int32(), true); err != nil {

@@ -124,7 +124,7 @@ func putTopic(c *caller, req *api.PutTopicRequest) (api.PutResult, error) {
 		if !ok {
 			return rest.ErrNotFound
 		}
-		return c.updateTopic(conn, t.Topic, &req.Body)
+		return c.updateTopic(conn, t.Topic, &req.Body, req.LossGuard)
 	})
 	return api.PutResult{Created: created}, err
 }
@@ -151,7 +151,7 @@ func newTopicSpec(name string, body *api.TopicSettings) (topology.TopicSpec, err
 
 // updateTopic applies valid settings to an existing topic, and makes it permanent. Partitions and placement must
 // match if they are given.
-func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.TopicSettings) error {
+func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.TopicSettings, guard api.LossGuard) error {
 	switch {
 	case body.Partitions != nil && t.Partitions != body.Partitions.Int32():
 		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %d partitions", t.Name, t.Partitions)
@@ -177,6 +177,10 @@ func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.Topic
 	if err != nil {
 		return err
 	}
+	if err := c.guardTopic(guard, conn, t.Name, changes, body.Retention); err != nil {
+		return err
+	}
+
 	if len(changes) > 0 {
 		if err := conn.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: changes}); err != nil {
 			return err

@@ -28,7 +28,7 @@ func (a *app) topicCommand() *cobra.Command {
 				return err
 			}
 			body.Config = encodeValues(config)
-			return c.change(api.PutTopic.Call(api.PutTopicRequest{ObjectPath: a.object(args[0]), Body: body}))
+			return a.sendGuarded(api.PutTopic.Call(api.PutTopicRequest{ObjectPath: a.object(args[0]), Body: body}), c.change)
 		})
 
 	create.Flags().IntVar(&partitions, "partitions", 1, "number of partitions")

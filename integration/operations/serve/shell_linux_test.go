@@ -5,13 +5,16 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"golang.org/x/sys/unix"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 )
 
 // openTerminal returns the two ends of a pseudoterminal.
@@ -89,4 +92,74 @@ func TestDeletingAnExchangeAsksIfMessagesAreDelayed(t *testing.T) {
 			t.Errorf("exchange delete %s, answered with n: got %q, want %q", name, got, want)
 		}
 	}
+}
+
+func TestLowerLimitsAskOnlyIfStoredMessagesExceedThem(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	for _, line := range []string{"queue create jobs", "topic create empty", "exchange create events", "exchange log events"} {
+		command(t, 0, line)
+	}
+	for range 5 {
+		harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{Body: []byte("job")})
+		harness.PublishConfirmed(t, ch, "events", "key", amqp.Publishing{Body: []byte("event")})
+	}
+
+	var offsets kadm.Offsets
+	offsets.AddOffset("events.log", 0, 1, -1)
+	harness.Must(t, kadm.NewClient(b.DialKafka(t)).CommitAllOffsets(t.Context(), "readers", offsets))
+
+	file := filepath.Join(t.TempDir(), "definitions.json")
+	policies := `{"policies": [{"vhost": "/", "name": "p", "pattern": "jobs", "definition": {"max-length": 1}}]}`
+	harness.Must(t, os.WriteFile(file, []byte(policies), 0o600))
+
+	// Each step sees what the earlier ones have left. One without an answer must not ask.
+	for _, step := range []struct{ line, answer, want string }{
+		{`policy set p jobs '{"max-length": 2}'`, "n", "queue 'jobs' in tenant '/' would drop 3 of 5 messages"},
+		{`policy set p jobs '{"max-length": 2}' --operator`, "n", "would drop 3 of 5"},
+		{`policy set p jobs '{"max-length-bytes": 4}'`, "n", "beyond 4 of"},
+		{`policy set p jobs '{"expires": 1000}'`, "n", "would expire"},
+		{"definitions import '" + file + "'", "n", "would drop 4 of 5"},
+		{`policy set p jobs '{"max-length": 2, "overflow": "reject-publish"}'`, "", "Set policy"},
+		{`policy set p jobs '{"message-ttl": 1, "retention-age": 0}'`, "", "Set policy"},
+		{`policy set p jobs '{"max-length": 5}' --priority 1`, "", "Set policy"},
+		{`policy set fallback jobs '{"max-length": 4}'`, "", "Set policy"},
+		{"policy delete p", "n", "would drop 1 of 5"},
+		{"policy delete p", "y", "Deleted policy"},
+		{`policy set fallback jobs '{"max-length": 3}' --yes`, "", "Set policy"},
+		{`policy set fallback jobs '{"max-length": 2}' </dev/null`, "", "Set policy"},
+
+		{"topic alter events.log --retention 1ms", "n", "up to 5 of its records"},
+		{"topic alter events.log --config retention.bytes=10", "n", "lower size limit"},
+		{"topic alter events.log --config cleanup.policy=compact", "n", "compaction"},
+		{"topic create events.log --retention 1ms", "n", "up to 5 of its records"},
+		{"exchange log events --retention 1ms", "n", "up to 5 of its records"},
+		{"topic alter events.log --retention 1d --config retention.bytes=100000", "", "Updated topic"},
+		{"topic alter empty --retention 1ms", "", "Updated topic"},
+		{"topic create new --retention 1ms", "", "Created topic"},
+
+		{"group rewind readers 3", "n", "would skip 2 of its unread records"},
+		{"group rewind readers 3", "y", "has skipped 2 records"},
+		{"group rewind readers start", "", "brings back 3 records"},
+		{"group rewind readers end", "", "has skipped 5 records"},
+
+		{"queue create full --argument x-max-length=0 --argument x-overflow=reject-publish", "", "Created queue"},
+		{"route set r events.log full --exchange '' --from-beginning", "", "Set route"},
+		{"route delete r", "y", "skipping 5 records that it has not routed"},
+	} {
+		got, asks := atTerminal(t, step.line, step.answer), step.answer != ""
+		if strings.Contains(got, "[y/N]") != asks || !strings.Contains(got, step.want) {
+			t.Errorf("%s, answered with %q: got %q, want %q (with a question: %t)", step.line, step.answer, got, step.want, asks)
+		}
+	}
+}
+
+func TestTopicPermissionCommandTakesTheDefaultExchange(t *testing.T) {
+	t.Setenv("TRIVIUM_URL", "http://"+harness.Start(t).HTTP)
+
+	harness.ExpectOutput(t, 0, []string{"topic-permission", "set", "guest", "", ".*", ".*"}, "has no effect")
+	harness.ExpectOutput(t, 2, []string{"topic-permission", "clear", "guest", ""}, "EXCHANGE is empty") // it would clear all
 }

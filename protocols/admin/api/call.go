@@ -54,6 +54,13 @@ func (c Call) DryRun() Call {
 	return c
 }
 
+// KeepMessages returns the call with its [LossGuard] set.
+func (c Call) KeepMessages() Call {
+	c.Query = maps.Clone(c.Query)
+	c.setParameters(reflect.ValueOf(LossGuard{KeepMessages: true}))
+	return c
+}
+
 // URL returns the path and the query.
 func (c Call) URL() string {
 	if len(c.Query) == 0 {

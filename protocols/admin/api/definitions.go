@@ -98,6 +98,7 @@ var (
 // ImportRequest imports definitions, into one tenant if the path names one.
 type ImportRequest struct {
 	TenantPath
+	LossGuard
 	DryRun          bool `query:"dry_run"`          // Changes nothing, and lists the problems.
 	SkipUnsupported bool `query:"skip_unsupported"` // Skips the objects with problems, and imports the rest.
 	Body            Definitions

@@ -82,6 +82,7 @@ type DeleteExchangeRequest struct {
 // PutExchangeLogRequest starts or changes the log of an exchange.
 type PutExchangeLogRequest struct {
 	ObjectPath
+	LossGuard
 	Body ExchangeLogSettings
 }
 

@@ -58,13 +58,14 @@ var (
 // Headers of the response to RewindGroup.
 const (
 	RewoundHeader   = "X-Rewound"    // the number of offsets that the group gets again
-	DiscardedHeader = "X-Discarded"  // the number of unsettled messages that a share group has skipped
+	DiscardedHeader = "X-Discarded"  // the number of unsettled or unread messages that the group has skipped
 	GroupKindHeader = "X-Group-Kind" // "kafka" for a Kafka consumer group, else absent
 )
 
 // RewindRequest moves a group to another position.
 type RewindRequest struct {
 	ObjectPath
+	LossGuard
 	Body RewindSettings
 }
 

@@ -75,6 +75,11 @@ type NodePath struct {
 	Node string `path:"node"`
 }
 
+// LossGuard is part of the requests that can discard messages as a side effect.
+type LossGuard struct {
+	KeepMessages bool `query:"keep_messages"` // Answers 409 and changes nothing if stored messages would be discarded or skipped.
+}
+
 // Selection restricts the fields of a response.
 type Selection struct {
 	Columns string `query:"columns"` // The fields to return, separated by commas. Dots select nested fields.

@@ -32,7 +32,7 @@ var (
 		Lenient: true,
 	})
 
-	DeletePolicy = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+	DeletePolicy = declare[DeletePolicyRequest, NoContent](sectionQueues, Declaration{
 		Route:   "DELETE /api/policies/{vhost}/{name}",
 		Summary: "Delete a policy",
 		Role:    RolePolicymaker,
@@ -69,7 +69,7 @@ var (
 		Lenient: true,
 	})
 
-	DeleteOperatorPolicy = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+	DeleteOperatorPolicy = declare[DeletePolicyRequest, NoContent](sectionQueues, Declaration{
 		Route:   "DELETE /api/operator-policies/{vhost}/{name}",
 		Summary: "Delete an operator policy",
 		Role:    RoleAdministrator,
@@ -82,7 +82,14 @@ var (
 // PutPolicyRequest creates or replaces a policy or an operator policy.
 type PutPolicyRequest struct {
 	ObjectPath
+	LossGuard
 	Body definitions.PolicySettings
+}
+
+// DeletePolicyRequest deletes a policy or an operator policy.
+type DeletePolicyRequest struct {
+	ObjectPath
+	LossGuard
 }
 
 // Policy describes a policy or an operator policy.

@@ -86,6 +86,7 @@ var (
 // PutTopicRequest creates a topic, or changes the retention and the config of an existing one.
 type PutTopicRequest struct {
 	ObjectPath
+	LossGuard
 	IfNoneMatch string `header:"If-None-Match"` // With *, the request fails if the topic exists.
 	Body        TopicSettings
 }
@@ -102,6 +103,7 @@ type TopicSettings struct {
 // PutTopicConfigRequest changes settings of a topic, and adds partitions.
 type PutTopicConfigRequest struct {
 	ObjectPath
+	LossGuard
 	Body  TopicConfig
 	Items []TopicSetting
 }

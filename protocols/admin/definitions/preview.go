@@ -134,6 +134,27 @@ func (c *Changes) plannedCatalog(p *Plan) *match.Planned {
 	return d.Planned(c.b.Topology, c.b.Authenticators(), c.options.Stored)
 }
 
+// Losses describes the stored messages that an import would discard; see match.Draft.Losses. An import changes existing
+// objects only through policies, and by declaring a queue that is already in use.
+func (p *Plan) Losses(ctx context.Context) []string {
+	d := match.NewDraft(p.b.View)
+	d.PutPolicies(p.policies, nil)
+
+	var tenants []string
+	for i := range p.policies {
+		tenants = append(tenants, p.policies[i].Tenant)
+	}
+	for _, q := range p.queues {
+		if _, isInUse := p.b.Status.Queue(q.vhost, q.object.Name); isInUse {
+			d.PutQueue(q.vhost, &q.object)
+			tenants = append(tenants, q.vhost)
+		}
+	}
+
+	slices.Sort(tenants)
+	return d.Losses(ctx, p.b.Status, slices.Compact(tenants)...)
+}
+
 // examine returns the matches and warnings of an object that is created or updated.
 func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned) (report match.Report) {
 	switch v := o.value.(type) {

@@ -95,6 +95,14 @@ func (d *Draft) PutPolicies(policies []kernel.Policy, dropped []catalog.DropPoli
 	}
 }
 
+// DropPolicy deletes a policy or an operator policy.
+func (d *Draft) DropPolicy(tenant string, operator bool, name string) {
+	d.Add(catalog.DropPolicy{Tenant: tenant, Operator: operator, Name: name})
+}
+
+// ReplaceTopic changes an existing topic.
+func (d *Draft) ReplaceTopic(t *kernel.Topic) { d.Add(catalog.PutTopic{Topic: *t}) }
+
 // PutTopic creates a topic.
 func (d *Draft) PutTopic(tenant, name string) {
 	d.Add(catalog.PutTopic{Topic: d.topic(kernel.QueueAddress(tenant, name))})

@@ -147,10 +147,7 @@ func (p *Planned) tightenedSince(before *metacache.View, tenant string) (names [
 		}
 
 		before.State().ShareGroupsOf(old.ID, func(g *catalog.ShareGroup) {
-			x, y := cmp.Or(before.Limits(old, g), unlimited), cmp.Or(after.Limits(next, g), unlimited)
-			isShorter := lowers(x.MessageTTL, y.MessageTTL) || lowers(cmp.Or(x.Expires, -1), cmp.Or(y.Expires, -1))
-			beginsToDrop := x.Overflow != kernel.DropHead && y.Overflow == kernel.DropHead && max(y.MaxLength, y.MaxBytes) >= 0
-			if isShorter || beginsToDrop || lowers(x.MaxLength, y.MaxLength) || lowers(x.MaxBytes, y.MaxBytes) {
+			if tightens(cmp.Or(before.Limits(old, g), unlimited), cmp.Or(after.Limits(next, g), unlimited)) {
 				names = append(names, metacache.QueueName(g.Address))
 			}
 		})
@@ -158,6 +155,13 @@ func (p *Planned) tightenedSince(before *metacache.View, tenant string) (names [
 
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// tightens reports whether a queue may keep fewer messages with the limits next than with old.
+func tightens(old, next *kernel.Limits) bool {
+	isShorter := lowers(old.MessageTTL, next.MessageTTL) || lowers(cmp.Or(old.Expires, -1), cmp.Or(next.Expires, -1))
+	beginsToDrop := old.Overflow != kernel.DropHead && next.Overflow == kernel.DropHead && max(next.MaxLength, next.MaxBytes) >= 0
+	return isShorter || beginsToDrop || lowers(old.MaxLength, next.MaxLength) || lowers(old.MaxBytes, next.MaxBytes)
 }
 
 // lowers reports whether next is a lower limit than old. A negative value is no limit.

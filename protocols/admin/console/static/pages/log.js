@@ -97,7 +97,8 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
           discarded = Number(headers.get("X-Discarded"));
         },
       });
-      return discarded > 0 ? `Moved ${name}, and discarded ${plural(discarded, "message")}.` : `Moved ${name}.`;
+      const verb = kafka ? "skipped" : "discarded";
+      return discarded > 0 ? `Moved ${name}, and ${verb} ${plural(discarded, "message")}.` : `Moved ${name}.`;
     },
   });
 }

@@ -1,0 +1,58 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
+)
+
+// maxNamedLosses is how many queues and topics a refusal names.
+const maxNamedLosses = 5
+
+// refuseLosses returns the error of an api.LossGuard, or nil if there are no losses.
+func refuseLosses(losses ...string) error {
+	if len(losses) == 0 {
+		return nil
+	}
+
+	reason := strings.Join(losses[:min(len(losses), maxNamedLosses)], "; ")
+	if more := len(losses) - maxNamedLosses; more > 0 {
+		reason += fmt.Sprintf("; and %d more", more)
+	}
+	return rest.NewError(http.StatusConflict, "would_discard", reason)
+}
+
+// guardChange applies a guard to the change of a tenant that edit makes in a draft.
+func (c *caller) guardChange(guard api.LossGuard, tenant string, edit func(*match.Draft)) error {
+	if !guard.KeepMessages {
+		return nil
+	}
+
+	draft := match.NewDraft(c.s.broker.View)
+	edit(draft)
+	return refuseLosses(draft.Losses(c.ctx, c.s.broker.Status, tenant)...)
+}
+
+// guardPolicy applies a guard to setting a policy.
+func (c *caller) guardPolicy(guard api.LossGuard, p kernel.Policy) error {
+	return c.guardChange(guard, p.Tenant, func(d *match.Draft) { d.PutPolicies([]kernel.Policy{p}, nil) })
+}
+
+// guardTopic applies a guard to a change of a topic's settings; see topology.Client.PreviewSettings.
+func (c *caller) guardTopic(guard api.LossGuard, conn *broker.Conn, name string, changes []kernel.ConfigChange, retentionMs *int64) error {
+	if !guard.KeepMessages {
+		return nil
+	}
+
+	next, err := conn.PreviewSettings(name, changes, retentionMs)
+	if err != nil {
+		return err
+	}
+	return c.guardChange(guard, next.Tenant, func(d *match.Draft) { d.ReplaceTopic(&next) })
+}

@@ -1,0 +1,165 @@
+package match
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+)
+
+// Losses describes the stored messages that the draft's lower limits and shorter retentions would discard in some tenants.
+// It returns a clause for each affected queue or topic. An object whose leader does not answer counts as affected.
+//
+// A lower message TTL is no loss, because a message keeps the TTL under which it has arrived.
+func (d *Draft) Losses(ctx context.Context, stats *status.Service, tenants ...string) (losses []string) {
+	f := lossFinder{ctx: ctx, stats: stats, now: d.now, after: d.view()}
+	topics := stats.Topics(func(t *kernel.Topic) bool {
+		return !t.Internal && slices.Contains(tenants, t.Tenant) && keepsLess(f.retentions(t))
+	})
+	backlogs := make(map[kernel.TopicID]backlog, len(topics))
+	for _, t := range topics {
+		backlogs[t.ID] = backlog{}
+	}
+
+	groups := stats.ShareGroups(func(at kernel.ShareGroupAddress) bool { return slices.Contains(tenants, at.Tenant) })
+	groups = slices.DeleteFunc(groups, func(g status.ShareGroup) bool {
+		_, isShortened := backlogs[g.Topic.ID]
+		return !isShortened && !tightens(f.limits(&g))
+	})
+	stats.MeasureTopics(ctx, topics)
+	stats.MeasureShareGroups(ctx, groups, &statuspb.Detail{Backlog: true})
+
+	for i := range groups {
+		g := &groups[i]
+		if loss := f.ofQueue(g); loss != "" {
+			losses = append(losses, fmt.Sprintf("queue '%s' in vhost '%s' %s", g.Name, g.Address.Tenant, loss))
+		}
+		if b := backlogOf(g); g.Spec.Owner && b.messages > backlogs[g.Topic.ID].messages {
+			backlogs[g.Topic.ID] = b
+		}
+	}
+	for i := range topics {
+		t := &topics[i]
+		if loss := f.ofTopic(t, backlogs[t.ID]); loss != "" {
+			losses = append(losses, fmt.Sprintf("topic '%s' in vhost '%s' %s", t.Name, t.Tenant, loss))
+		}
+	}
+	return losses
+}
+
+const unknownLoss = "may lose messages, which its leader did not count"
+
+// backlog is the size of the unsettled messages of a share group.
+type backlog struct{ messages, bytes int64 }
+
+func backlogOf(g *status.ShareGroup) backlog {
+	return backlog{
+		messages: g.Count(statuspb.Ready) + g.Count(statuspb.Unacked) + g.Count(statuspb.Delayed),
+		bytes:    g.Stats.GetBacklog().GetBytes(),
+	}
+}
+
+// keepsLess reports whether the retention next may delete a record that old keeps.
+func keepsLess(old, next kernel.Retention) bool {
+	return Shortens(old, next) || compactsMore(old.Compaction, next.Compaction)
+}
+
+func compactsMore(old, next kernel.Compaction) bool {
+	return next.Enabled && (!old.Enabled || next.MinLag < old.MinLag)
+}
+
+// lossFinder compares planned limits with what is stored.
+type lossFinder struct {
+	ctx        context.Context
+	stats      *status.Service
+	now, after *metacache.View
+}
+
+// planned returns a topic as the draft has it, or t if it is newer than the draft.
+func (f *lossFinder) planned(t *kernel.Topic) *kernel.Topic {
+	if next, ok := f.after.State().TopicByID(t.ID); ok {
+		return next
+	}
+	return t
+}
+
+func (f *lossFinder) retentions(t *kernel.Topic) (old, next kernel.Retention) {
+	return f.now.Retention(t), f.after.Retention(f.planned(t))
+}
+
+func (f *lossFinder) limits(g *status.ShareGroup) (old, next *kernel.Limits) {
+	unlimited := new(kernel.NoLimits())
+	return cmp.Or(f.now.Limits(g.Topic, g.Spec), unlimited), cmp.Or(f.after.Limits(f.planned(g.Topic), g.Spec), unlimited)
+}
+
+// ofQueue describes what a share group would lose, or returns "".
+func (f *lossFinder) ofQueue(g *status.ShareGroup) string {
+	old, next := f.limits(g)
+	stored, ready := backlogOf(g), g.Count(statuspb.Ready)
+	drops := next.Overflow == kernel.DropHead && ready > 0
+
+	// The stored size includes the headers, so it can exceed a limit that the messages are within.
+	limitsBytes := lowers(old.MaxBytes, next.MaxBytes) || (old.Overflow != next.Overflow && next.MaxBytes >= 0)
+	switch {
+	case !tightens(old, next):
+		return ""
+	case g.Stats == nil:
+		return unknownLoss
+	case stored.messages == 0:
+		return ""
+	case drops && next.MaxLength >= 0 && ready > next.MaxLength:
+		return fmt.Sprintf("would drop %d of %d messages", ready-next.MaxLength, ready)
+	case drops && limitsBytes && stored.bytes > next.MaxBytes:
+		return fmt.Sprintf("would drop the messages beyond %d of about %d bytes", next.MaxBytes, stored.bytes)
+	case lowers(cmp.Or(old.Expires, -1), cmp.Or(next.Expires, -1)) && g.Stats.ConsumerCount == 0:
+		return fmt.Sprintf("has no consumer, and would expire with its backlog of %d", stored.messages)
+	case old.Provisional && !next.Provisional && lowers(old.MessageTTL, next.MessageTTL):
+		return fmt.Sprintf("would apply its TTL to the backlog of %d from before its declaration", stored.messages)
+	}
+	return ""
+}
+
+// ofTopic describes what a topic's log would lose, or returns "". unsettled is the part that retention cannot delete.
+func (f *lossFinder) ofTopic(t *status.Topic, unsettled backlog) string {
+	old, next := f.retentions(t.Topic)
+	records := t.Length() - unsettled.messages
+	age := time.Duration(kernel.Millis()-t.Stats.GetSpace().GetOldest()) * time.Millisecond
+
+	var cause string
+	switch {
+	case t.Stats == nil:
+		return unknownLoss
+	case records <= 0:
+		return ""
+	case lowers(old.Millis(), next.Millis()) && (next.Delete || age > next.Age):
+		cause = "the shorter retention"
+	case lowers(cmp.Or(old.Bytes, -1), cmp.Or(next.Bytes, -1)) && f.exceeds(t, next.Bytes, unsettled):
+		cause = "the lower size limit"
+	case compactsMore(old.Compaction, next.Compaction):
+		cause = "compaction"
+	default:
+		return ""
+	}
+	return fmt.Sprintf("would lose up to %d of its records to %s", records, cause)
+}
+
+// exceeds reports whether the settled records of some partition may be larger than a limit in bytes.
+func (f *lossFinder) exceeds(t *status.Topic, limit int64, unsettled backlog) bool {
+	if t.Partitions > 1 { // it is unknown which partition has the backlog
+		unsettled.bytes = 0
+	}
+
+	for i, bounds := range t.Stats.Partitions {
+		size, err := f.stats.Backlog(f.ctx, t.Topic, int32(i), bounds.Start)
+		if err != nil || size.GetBytes()-unsettled.bytes > limit {
+			return true
+		}
+	}
+	return false
+}
