@@ -52,6 +52,7 @@ A name is unsafe if it begins with a dash, or has white space, control character
 
 A command that changes something reports the change on standard error.
 At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
+So does a command that lowers a limit or shortens a retention, if stored messages exceed the new value.
 
 When a command reads a password from a terminal, it asks twice, and does not show what you type.
 
