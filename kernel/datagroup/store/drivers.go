@@ -199,6 +199,8 @@ const (
 	kvLogEvery = int(30 * time.Second / kvRetry)
 	// kvPatience is how long other operations wait behind such a write.
 	kvPatience = 2 * time.Second
+	// kvTransferEvery is the number of retries between two calls of transferIfNotReady.
+	kvTransferEvery = int(transferTimeout / kvRetry)
 )
 
 // pause reports a KV write that has failed on a full disk, and waits before its retry. It returns false when the group
@@ -211,6 +213,9 @@ func (d *drivers) pause(rep *Replica, err error, tries int) bool {
 	}
 	if time.Duration(tries)*kvRetry >= kvPatience {
 		rep.out.answerEarly(err)
+	}
+	if tries > 0 && tries%kvTransferEvery == 0 {
+		d.spawn(rep.transferIfNotReady)
 	}
 	return d.sleep(kvRetry)
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -68,6 +69,31 @@ func (rep *Replica) transferIfStuck(lacking time.Duration) {
 	}
 	rep.leadership.retryAt = now + int64(3*transferTimeout)
 	rep.drivers.spawn(func() { rep.transferToComplete() })
+}
+
+// transferIfNotReady is called while a KV write waits for disk space. A replica that was elected meanwhile cannot serve
+// until the write succeeds, so it gives way to another voter, at which consumers can go on. The voter is chosen at
+// random, because it may have the same problem. A leader that already serves keeps its leadership.
+func (rep *Replica) transferIfNotReady() {
+	rg := rep.raft.Load()
+	if rg == nil || rep.leading.Load() == 0 || rep.Ready() == nil || rep.onlyLeader() {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(rep.drivers.ctx, transferTimeout)
+	defer cancel()
+	voters := rep.transferCandidates(ctx)
+	if len(voters) == 0 || rep.Ready() == nil {
+		return
+	}
+
+	to := voters[rand.IntN(len(voters))]
+	log := rep.cfg.Logger.With().Uint32("data_group", rep.cfg.ID).Str("to", to).Logger()
+	if err := rg.TransferLeadershipTo(ctx, to); err != nil {
+		log.Warn().Err(err).Msg("failed to transfer leadership from a replica that cannot write KV state; will retry")
+		return
+	}
+	log.Info().Msg("transferred leadership because this replica cannot write KV state")
 }
 
 // serve calls setLeader unless leadership has changed again.

@@ -92,13 +92,29 @@ func (s *State) commit(list []Write) error {
 	if s.DB == nil {
 		return ErrNoKeys
 	}
-	if err := s.DB.Commit(&s.batch); err != nil {
+	err := s.DB.Commit(&s.batch)
+	needsNoSpace := errors.Is(err, vfs.ErrNoSpace) && s.changesNothing(s.written)
+	if err != nil && !needsNoSpace {
 		return err
 	}
 
 	s.Dirty.add(s.written)
 	clear(s.written)
 	return nil
+}
+
+// changesNothing reports whether entries only delete keys that do not exist. Each new leader commits such a write as a
+// barrier. If it waited for disk space, the replica could neither write a checkpoint nor serve as the next leader.
+func (s *State) changesNothing(entries []kernel.KV) bool {
+	for _, e := range entries {
+		if e.Value != nil {
+			return false
+		}
+		if _, _, exists, err := s.DB.Get(s.Key(e.Key)); exists || err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // addToBatch adds the writes of one command to the batch.
