@@ -3,6 +3,7 @@ package remote
 import (
 	"encoding/binary"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,27 +19,35 @@ func endlessBroker(t *testing.T, buffer *prefetch, size int) (conn net.Conn, rea
 	read = new(atomic.Int64)
 	client, server := net.Pipe()
 	conn = buffer.limit(newLink(client, func() int64 { return 0 }, new(traffic)))
-	t.Cleanup(func() { _ = conn.Close() })
-	go func() {
+
+	// Close ends a pause before it closes the socket, so the client may read one more message and sleep.
+	// The clock of a bubble stops when its test ends, so the test has to wait for that.
+	var running sync.WaitGroup
+	t.Cleanup(func() {
+		_ = conn.Close()
+		running.Wait()
+	})
+
+	running.Go(func() {
 		for n := uint64(0); binary.Write(server, binary.BigEndian, n) == nil; n++ {
 		}
-	}()
+	})
 
 	queued := make(chan int64, 10_000) // as in the client libraries
-	go func() {
+	running.Go(func() {
 		defer close(queued)
 		for n := int64(0); binary.Read(conn, binary.BigEndian, &n) == nil; {
 			read.Add(1)
 			queued <- n
 			time.Sleep(time.Microsecond) // lets the other goroutine add it
 		}
-	}()
+	})
 
-	go func() {
+	running.Go(func() {
 		for n := range queued {
 			buffer.add(&shovel.Message{Offset: n, View: &kernel.View{Size: size}}, 0)
 		}
-	}()
+	})
 	return conn, read
 }
 
