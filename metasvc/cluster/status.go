@@ -237,12 +237,13 @@ func (v *view) quorumFree(voters []string) int64 {
 }
 
 // quorumMissing returns how many bytes each voter must free until a majority is not low on space. It returns 0 if no
-// majority is reachable.
+// majority is reachable. A voter that may only be restarting counts as reachable, because its return ends the shortage
+// without a loss of history.
 func (v *view) quorumMissing(voters []string) int64 {
 	var missing []int64
 	for _, id := range voters {
 		switch info := v.infos[id]; {
-		case !v.up(id):
+		case !v.up(id) && !v.restarting[id]:
 		case info.GetLow(): // the alarm ends an eighth above its threshold
 			missing = append(missing, max(info.DiskFloor+info.DiskFloor/8-info.DiskFree, 0))
 		default:
