@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // Leader reports whether this node leads and has applied everything committed before its
@@ -107,9 +108,16 @@ func (g *Group) TruncatePrefix(index uint64) error {
 	return nil
 }
 
+// lowSpaceKeepFraction is the part of Config.KeepPeers that is kept on an almost full disk. All groups of a node keep that
+// much, and their sum must stay well below the space that is left.
+const lowSpaceKeepFraction = 16
+
 func (g *Group) keepBytes() int64 {
-	if g.OnlyCopy() {
+	switch {
+	case g.OnlyCopy():
 		return g.cfg.KeepBytes
+	case g.cfg.Group.Space() != wal.SpaceAmple:
+		return max(g.cfg.KeepPeers/lowSpaceKeepFraction, g.cfg.KeepBytes)
 	}
 	return g.cfg.KeepPeers
 }

@@ -22,6 +22,9 @@ const smallFileFraction = 4
 // SetSpace applies to the later writes of all groups. It does not block.
 func (g *Group) SetSpace(s Space) { g.w.space.Store(int32(s)) }
 
+// Space returns what SetSpace has last set for any group.
+func (g *Group) Space() Space { return Space(g.w.space.Load()) }
+
 // newFileSize returns the size of the next file in bytes.
 func (w *WAL) newFileSize() int64 {
 	if Space(w.space.Load()) == SpaceAmple {

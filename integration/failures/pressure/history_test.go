@@ -3,6 +3,7 @@ package pressure
 import (
 	"crypto/rand"
 	"fmt"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -145,13 +146,35 @@ func TestDiskAlarmDeletesNoHistoryInVain(t *testing.T) {
 	}
 }
 
+func TestRestartBesideALowDiskDeletesNoHistory(t *testing.T) {
+	slow.Skip(t)
+	const mebibytes = 150
+	s := startOnVolumes(t, 3, historyVolume)
+	p := newProducer(t, s.Addresses)
+	harness.Declare(t, p.ch, "jobs")
+	for range mebibytes {
+		confirmed(t, p.publish(t, "jobs", incompressible(1<<20)))
+	}
+	s.consumeAll(t, mebibytes, "jobs")
+
+	s.followers[0].Kill()
+	s.volumes = []string{filepath.Dir(s.followers[1].Dir)}
+	s.fill(t, 110<<20)
+
+	tick := time.Tick(3 * time.Second)
+	for range 5 { // two rounds of eviction
+		<-tick
+		s.wantWhole(t, "jobs")
+	}
+}
+
 // Each due job is stored once in every data group, so the delivered jobs take more space than the waiting ones free.
-// The space must come from the history of earlier jobs.
+// The space must come from the history. Without earlier jobs, that is never large enough to end the alarm.
 func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 	slow.Skip(t)
-	for _, c := range []struct{ nodes, groups, queues int }{{1, 1, 10}, {3, 3, 3}} {
-		t.Run(fmt.Sprint(c.nodes, " nodes with ", c.groups, " groups"), func(t *testing.T) {
-			const earlierJobs, jobs = 60, 100
+	for _, c := range []struct{ nodes, groups, queues, earlierJobs int }{{1, 1, 10, 60}, {3, 3, 3, 60}, {3, 3, 3, 0}} {
+		t.Run(fmt.Sprint(c.nodes, " nodes with ", c.groups, " groups after ", c.earlierJobs, " jobs"), func(t *testing.T) {
+			const jobs = 100
 			s := startWithGroups(t, c.nodes, c.groups, historyVolume)
 			p := newProducer(t, s.Addresses)
 			delayed := amqp.Table{"x-delayed-type": "fanout"}
@@ -160,7 +183,7 @@ func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 			for _, queue := range queues {
 				harness.Must(t, p.ch.QueueBind(queue, "", "later", false, nil))
 			}
-			for range earlierJobs {
+			for range c.earlierJobs {
 				harness.PublishConfirmed(t, p.ch, "later", "", amqp.Publishing{Body: incompressible(1 << 20)})
 			}
 			for _, volume := range s.volumes { // filling is slow, and must be done before the jobs are due
@@ -173,7 +196,7 @@ func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 
 			s.fill(t, 150<<20)
 
-			s.consumeAll(t, earlierJobs+jobs, queues...)
+			s.consumeAll(t, c.earlierJobs+jobs, queues...)
 			s.awaitNoAlarm(t)
 		})
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 type smallNodes struct {
 	harness.Addresses // of the leader
 	volumes           []string
+	followers         []*harness.Node
 	kill              func()
 }
 
@@ -46,6 +48,7 @@ func startWithGroups(t *testing.T, count, groups int, size string) (s smallNodes
 	leader, err := c.Leader(3 * harness.Timeout)
 	harness.Must(t, err)
 	s.Addresses, s.kill = leader.Addresses, leader.Kill
+	s.followers = slices.DeleteFunc(slices.Clone(c.Nodes), func(n *harness.Node) bool { return n == leader })
 	return s
 }
 

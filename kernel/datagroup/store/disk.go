@@ -135,6 +135,9 @@ func (d *disk) refuses() bool {
 	return d.low.Load()
 }
 
+// alarmEnd returns the free bytes at which the alarm ends.
+func (d *disk) alarmEnd() int64 { return d.floor + d.floor/8 }
+
 // hasReserve reports whether there is space for the appends with kernel.IdempotencyKey.UsesReserve.
 func (d *disk) hasReserve() bool { return d.freeBytes.Load() >= d.floor/2 }
 

@@ -14,10 +14,15 @@ import (
 //
 // A trim applies to all replicas and cannot be undone, so these rules keep history from being deleted in vain:
 //
-//   - One low disk among several replicas evicts nothing, because a replica with space takes over the leadership.
+//   - Nothing is evicted while a majority of the replicas has space, because one of them takes over the leadership.
+//     A replica that is down counts for a few minutes, so that a restart evicts nothing.
 //   - The history of the node's blocked groups must be large enough to end the alarm.
 //     Bytes that a kept record shares do not count, nor do those in a segment that is too large to rewrite.
 //   - After an eviction that has freed nothing, for example because a backup holds the files, the pause doubles.
+//
+// Due messages are the exception to the last two rules. One that goes to several data groups is stored in each, so the history
+// of delivered messages can use up the reserve of the delay service while the waiting ones keep the alarm on. A group that
+// receives due messages therefore also evicts its history if that only restores the reserve.
 //
 // The work is done in rounds. Each replica measures its history and reports it to the NodeBudget, whether it leads or not.
 // Each leader then evicts the same fraction of its own group's history, and restoreReserve frees the files.
@@ -44,6 +49,7 @@ type evictor struct {
 	pause       int
 	lastMissing int64 // bytes that were missing at the last eviction
 	isTrimming  bool  // the last tick has evicted history
+	receivesDue bool  // the delay service has tried to append during this alarm
 	survey      *historySurvey
 	gains       []evictionGain
 	evicted     []kernel.TopicID // the topics that the last eviction may have trimmed
@@ -66,6 +72,10 @@ func (e *evictor) tick(rep *Replica) {
 		e.pause = 0
 	}
 
+	if rep.reserve.wanted.Load() {
+		e.receivesDue = true
+	}
+
 	if e.isTrimming { // a tick later, so that the checkpoints follow the trims
 		e.isTrimming = false
 		rep.reserve.restart()
@@ -76,7 +86,7 @@ func (e *evictor) tick(rep *Replica) {
 	case measureTick:
 		e.survey = surveyHistory(rep.shards)
 	case reportTick:
-		free := rep.disk.floor + rep.disk.floor/8 - missing
+		free := rep.disk.alarmEnd() - missing
 		e.gains = e.survey.gains(rep.fsm, rep.cfg.Budget.rewriteRoom(segmentRoom(free, rep.disk.floor)))
 		rep.cfg.Budget.reportGain(&rep.budget, sumGains(e.gains))
 	case evictTick:
@@ -96,6 +106,7 @@ func (e *evictor) reset(rep *Replica) {
 	rep.cfg.Budget.reportGain(&rep.budget, 0)
 	e.ticks = 0
 	e.pause = 0
+	e.receivesDue = false
 	e.survey = nil
 	e.gains = nil
 	e.evicted = nil
@@ -108,8 +119,7 @@ func missingSpace(rep *Replica) int64 {
 	case rep.cfg.Bucket != nil && rep.cfg.Bucket.Settings().Enabled: // uploads free the disk instead
 		return 0
 	case rep.disk.low.Load() && rep.onlyLeader():
-		free, floor := rep.Disk()
-		return floor + floor/8 - free
+		return rep.disk.alarmEnd() - rep.disk.freeBytes.Load()
 	case rep.cfg.QuorumMissing != nil:
 		return rep.cfg.QuorumMissing()
 	}
@@ -120,8 +130,15 @@ func missingSpace(rep *Replica) int64 {
 func (e *evictor) evict(rep *Replica, missing int64) {
 	own := sumGains(e.gains)
 	total := rep.cfg.Budget.reportGain(&rep.budget, own)
-	if own == 0 || total < missing {
+	free := rep.disk.alarmEnd() - missing
+	endsAlarm := total >= missing
+	restoresReserve := e.receivesDue && free < rep.disk.floor/2 && free+total >= rep.disk.floor/2
+	isUseful := endsAlarm || restoresReserve
+	if own == 0 || !isUseful {
 		return
+	}
+	if !endsAlarm {
+		e.pause = 0 // due messages take the freed space at once, so no tick may see it
 	}
 
 	// Another disk.low is freed, so that the alarm does not return with the next file of the write-ahead log.
