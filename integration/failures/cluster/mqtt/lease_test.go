@@ -191,7 +191,11 @@ func checkDelays(t *testing.T, c *harness.Cluster, lease time.Duration, name str
 	} {
 		changes.Go(func() {
 			err := change()
-			finished <- what
+			// A clean subscription is not in the catalog, so it does not wait for a node that is known to have crashed.
+			waitsForLease := name != "killed" || what != "clean subscribe"
+			if waitsForLease {
+				finished <- what
+			}
 			if took := time.Since(start); err != nil || took >= 2*lease {
 				t.Errorf("node %s: %s took %v and returned %v, want about %v and no error", name, what, took, err, lease)
 			}
