@@ -44,6 +44,7 @@ import (
 
 func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	call := c.produce.begin(req, r)
+	c.usedAcksZero = c.usedAcksZero || call.acksZero
 	limited := c.throttle.Limited()
 	overRate := limited && !c.awaitTurn(req)
 	begin := time.Now()
