@@ -1,6 +1,13 @@
 package broker
 
-import "strconv"
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
 
 // restoresMark is the name of the mark (see topology.Service.Mark) that records how many restores the cluster had at
 // the last start. A different number identifies the first start after a restore.
@@ -43,8 +50,18 @@ func (b *Broker) finishRestart() error {
 	return b.Topology.DropTemporaryQueues(b.ctx)
 }
 
+// startingAlone implements consumergroup.Config.StartingAlone.
+func (b *Broker) startingAlone() bool {
+	select {
+	case <-b.started:
+		return false
+	default:
+		return b.Node.StartedAlone()
+	}
+}
+
 // lowerOffsetsAfterRecovery runs consumergroup.Service.LowerOffsets at the first start after a recovery, before clients
-// can append. A failure does not stop the start, because a node with a full disk must serve its consumers.
+// can fetch their offsets. A failure does not stop the start, because a node with a full disk must serve its consumers.
 func (b *Broker) lowerOffsetsAfterRecovery() {
 	recoveries := b.View.State().LastRecovery().Count
 	mark := strconv.FormatUint(recoveries, 10)
@@ -52,12 +69,20 @@ func (b *Broker) lowerOffsetsAfterRecovery() {
 		return
 	}
 
-	err := b.ConsumerGroups.LowerOffsets(b.ctx, b.Groups)
+	ctx, cancel := context.WithTimeout(b.ctx, rpc.Timeout)
+	defer cancel()
+
+	var err error
+	b.View.State().DataGroups(func(g *catalog.DataGroup) {
+		if g.Ready && !g.Deleted() {
+			err = errors.Join(err, b.ConsumerGroups.LowerOffsets(ctx, g.ID))
+		}
+	})
 	if err == nil {
 		err = b.Topology.SetMark(offsetsMark, []byte(mark))
 	}
 	if err != nil && b.ctx.Err() == nil {
 		b.log.Error().Err(err).Msg("failed to check the committed offsets after a recovery; " +
-			"a consumer group whose offset is beyond the end of its partition skips new records")
+			"a consumer group whose offset is beyond the end of its partition may skip new records")
 	}
 }

@@ -52,6 +52,8 @@ var expiryTask = background.Task{
 // run does the background work of a term. The first check for expired offsets comes after an
 // interval, so that members have found the new coordinator.
 func (st *state) run() {
+	st.service.stores.Go(st.finishRecovery)
+
 	expiry := time.NewTicker(min(st.service.cfg.Retention/2, maxExpiryInterval))
 	defer expiry.Stop()
 

@@ -1,67 +1,265 @@
 package consumergroup
 
+// A recovery can keep a committed offset and lose the records before it, because the two are in different data groups.
+// New records then reuse the lost offsets, and the consumer group would skip them. Such an offset is therefore lowered to
+// the end that its partition had at the recovery:
+//
+//  1. Before the first leader of a recovered data group serves, it writes the ends of its partitions to its own
+//     key-value state. No append precedes that write, whether it comes from a client or from the broker itself.
+//  2. The leader lowers the offsets in each tenant's home group, and tries again until it succeeds. It serves meanwhile,
+//     because the home group may itself be waiting for a recovery.
+//  3. The leader deletes the ends. Until then, each later leader repeats step 2.
+//
+// Step 2 leaves alone what was committed after step 1, so repeating it rewinds no group. A commit that is concurrent with
+// step 2 can be overwritten, which repeats records but skips none.
+
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// LowerOffsets moves each committed offset that is beyond the end of its partition to that end, in all tenants.
-//
-// A recovery can keep a commit and lose the records before it, because the two are in different data groups. New records
-// then reuse the lost offsets, and the consumer group would skip them. No client may commit or append during the call.
-// It stops at the first error, and can be repeated.
-func (s *Service) LowerOffsets(ctx context.Context, logs *datagroup.Client) error {
-	var tenants []string
-	s.cfg.View.State().Tenants(func(t *kernel.Tenant) { tenants = append(tenants, t.Name) })
+const (
+	// recoveryKey holds a recoveryMark, and each key that starts with endsPrefix a recoveredEnds.
+	recoveryKey = "or/mark"
+	endsPrefix  = "or/ends/"
 
-	for _, tenant := range tenants {
-		groups, err := s.ListOffsets(ctx, tenant)
-		if err != nil {
-			return err
-		}
-		for _, g := range groups {
-			if err := s.lowerGroup(ctx, logs, tenant, g); err != nil {
-				return fmt.Errorf("group %q of tenant %q: %w", g.Name, tenant, err)
-			}
-		}
-	}
-	return nil
+	// maxEnds limits the partitions in one recoveredEnds, and so the size of its write.
+	maxEnds = 2000
+	// loweringRetry is the pause after a failure to lower offsets.
+	loweringRetry = time.Second
+	// leaderPoll is how often LowerOffsets checks whether the data group serves.
+	leaderPoll = 10 * time.Millisecond
+)
+
+// recoveryMark identifies the last recovery for which a data group has recorded its ends.
+type recoveryMark struct {
+	Time  time.Time `json:"time"`  // catalog.Recovery.Time
+	Epoch uint32    `json:"epoch"` // of the data group
 }
 
-func (s *Service) lowerGroup(ctx context.Context, logs *datagroup.Client, tenant string, g Group) error {
-	state := s.cfg.View.State()
-	var checked []Offset
-	var queries []datagroup.LogQuery
-	for _, o := range g.Offsets {
-		t, ok := state.TopicByID(o.Topic)
-		if !ok || o.Partition >= t.Partitions || t.Migrating() { // a migration copies the same records again
-			continue
+// recoveredEnds holds the ends that some partitions of a tenant had at a recovery.
+type recoveredEnds struct {
+	Tenant     []byte         `json:"tenant"`
+	Time       int64          `json:"time"` // when they were read, in Unix milliseconds
+	Partitions []partitionEnd `json:"partitions"`
+
+	key  []byte
+	done bool
+}
+
+type partitionEnd struct {
+	Topic []byte `json:"topic"`
+	Index int32  `json:"index"`
+	End   int64  `json:"end"`
+}
+
+// loadEnds reads the ends that earlier leaders have left.
+func (st *state) loadEnds() error {
+	return st.leader.Store().Iterate([]byte(endsPrefix), func(key, value []byte) error {
+		ends := &recoveredEnds{key: bytes.Clone(key)}
+		if err := json.Unmarshal(value, ends); err != nil {
+			return err
 		}
-		if at := t.LocationOf(o.Partition); !at.IsProcess() {
-			checked = append(checked, o)
-			queries = append(queries, datagroup.LogQuery{Location: at, Topic: o.Topic, Index: o.Partition, Point: datagroup.LogEnd})
-		}
+		st.recovered = append(st.recovered, ends)
+		return nil
+	})
+}
+
+// recordEnds records the ends of the partitions if the data group has just been recovered. The leader must not serve yet.
+// If a write fails, as on a full disk, this term still knows the ends.
+func (st *state) recordEnds() error {
+	cfg := &st.service.cfg
+	now := recoveryMark{
+		Time:  cfg.View.State().LastRecovery().Time,
+		Epoch: cfg.RecoveryEpoch(st.leader.Location().Group),
 	}
 
-	var lowered []Offset
-	for i, end := range logs.Offsets(ctx, state.Revision(), queries) {
-		if end.Err != nil && kernel.CodeOf(end.Err) != kernel.CodeNotFound {
-			return end.Err
-		}
-		if o := checked[i]; end.Err == nil && o.Offset > end.Offset {
-			o.Offset = end.Offset
-			o.LeaderEpoch = -1
-			lowered = append(lowered, o)
-		}
+	var last recoveryMark
+	value, err := st.leader.Store().Get([]byte(recoveryKey))
+	if err == nil && value != nil {
+		err = json.Unmarshal(value, &last)
 	}
-	if len(lowered) == 0 {
+	if err != nil {
+		return err
+	}
+
+	quorumForced := now.Epoch != 0 && now.Epoch != last.Epoch
+	nodeRecovered := !now.Time.Equal(last.Time) && cfg.StartingAlone()
+	if !quorumForced && !nodeRecovered {
 		return nil
 	}
 
-	s.cfg.Logger.Warn().Str("vhost", tenant).Str("group", g.Name).Int("partitions", len(lowered)).
-		Msg("a recovery has lost records that a consumer group had read; lowering its offsets to the ends of their partitions")
-	return s.Reset(ctx, tenant, g.Name, lowered)
+	current := st.currentEnds()
+	st.recovered = append(st.recovered, current...)
+	for _, ends := range current {
+		if err := st.beginPut(ends.key, ends); err != nil {
+			return err
+		}
+	}
+	return st.beginPut([]byte(recoveryKey), now)
+}
+
+// beginPut writes v as JSON. It need not wait for the commit, because no later append can be committed before it.
+func (st *state) beginPut(key []byte, v any) error {
+	value, err := json.Marshal(v)
+	if err == nil {
+		_, err = st.leader.Store().BeginPut(st.leader.Term(), []kernel.KV{{Key: key, Value: value}})
+	}
+	return err
+}
+
+// currentEnds returns the ends of the data group's partitions in which groups may have offsets.
+func (st *state) currentEnds() (list []*recoveredEnds) {
+	cfg := &st.service.cfg
+	byTenant := map[string][]partitionEnd{}
+	cfg.View.State().Topics(func(t *kernel.Topic) {
+		if !mayHaveOffsets(t) || t.Migrating() { // a migration copies the same records again
+			return
+		}
+		for _, index := range t.PartitionsAt(st.leader.Location()) {
+			var end int64 // a partition that was lost entirely begins at 0 again
+			if p, err := st.leader.Store().PartitionOf(t.ID, index); err == nil {
+				_, end = p.Bounds()
+			}
+			byTenant[t.Tenant] = append(byTenant[t.Tenant], partitionEnd{Topic: t.ID[:], Index: index, End: end})
+		}
+	})
+
+	for tenant, all := range byTenant {
+		for partitions := range slices.Chunk(all, maxEnds) {
+			list = append(list, &recoveredEnds{
+				Tenant:     []byte(tenant),
+				Time:       cfg.Now().UnixMilli(),
+				Partitions: partitions,
+				key:        fmt.Appendf(nil, "%s%d/%d", endsPrefix, st.leader.Term(), len(list)),
+			})
+		}
+	}
+	return list
+}
+
+// LowerOffsets waits until this node leads a data group, and lowers the committed offsets that a recovery has left beyond
+// the ends of its partitions. The leader also does so by itself, and goes on after an error. A starting node calls
+// LowerOffsets so that its first clients find the work done.
+func (s *Service) LowerOffsets(ctx context.Context, group uint32) error {
+	for {
+		if st, ok := s.stores.At(kernel.Location{Group: group}); ok {
+			return st.lowerOffsets()
+		}
+		if !kernel.Sleep(ctx, leaderPoll) {
+			return fmt.Errorf("wait for the leadership of data group %d: %w", group, ctx.Err())
+		}
+	}
+}
+
+// finishRecovery repeats lowerOffsets until it succeeds or the term ends.
+func (st *state) finishRecovery() {
+	var logged time.Time
+	for {
+		err := st.lowerOffsets()
+		if err == nil || !kernel.Sleep(st.ctx, loweringRetry) {
+			return
+		}
+
+		if time.Since(logged) >= time.Minute {
+			logged = time.Now()
+			st.service.cfg.Logger.Warn().Err(err).Uint32("data_group", st.leader.Location().Group).
+				Msg("failed to lower committed offsets after a recovery, so a consumer group may skip new records; trying again")
+		}
+	}
+}
+
+// lowerOffsets makes one attempt for all recorded ends. A home group without a leader does not delay the others.
+func (st *state) lowerOffsets() error {
+	st.lowering.Lock()
+	defer st.lowering.Unlock()
+
+	byHome := map[kernel.Location][]int{}
+	for i, ends := range st.recovered {
+		_, home, _ := st.service.home(string(ends.Tenant)) // zero for a deleted tenant
+		byHome[home] = append(byHome[home], i)
+	}
+
+	errs := make([]error, len(st.recovered))
+	var homes sync.WaitGroup
+	for _, indexes := range byHome {
+		homes.Go(func() {
+			for _, i := range indexes {
+				errs[i] = st.applyEnds(st.recovered[i])
+			}
+		})
+	}
+	homes.Wait()
+
+	st.recovered = slices.DeleteFunc(st.recovered, func(ends *recoveredEnds) bool { return ends.done })
+	return cmp.Or(errs...)
+}
+
+// applyEnds lowers the offsets that are beyond ends, and then deletes ends.
+func (st *state) applyEnds(ends *recoveredEnds) error {
+	s := st.service
+	if tenant, home, err := s.home(string(ends.Tenant)); err == nil { // otherwise the tenant has been deleted
+		if err := s.lowerTenant(st.ctx, pb.NewConsumerGroupsClient(s.cfg.Router.At(home)), tenant, ends); err != nil {
+			return fmt.Errorf("tenant %q: %w", ends.Tenant, err)
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(st.ctx, rpc.Timeout)
+	defer cancel()
+
+	err := st.leader.Put(ctx, []kernel.KV{{Key: ends.key}})
+	ends.done = err == nil
+	return err
+}
+
+// lowerTenant lowers the offsets of a tenant's groups. After a failure it goes on with the other groups.
+func (s *Service) lowerTenant(ctx context.Context, home pb.ConsumerGroupsClient, tenant *pb.Tenant, ends *recoveredEnds) error {
+	list, err := home.List(ctx, &pb.ListRequest{Tenant: tenant})
+	if err != nil {
+		return err
+	}
+
+	endOf := map[datagroup.Partition]int64{}
+	for _, p := range ends.Partitions {
+		endOf[datagroup.Partition{Topic: kernelpb.TopicID(p.Topic), Index: p.Index}] = p.End
+	}
+
+	now := s.cfg.Now().UnixMilli()
+	var failure error
+	for _, g := range list.Groups {
+		var lowered []*pb.Offset
+		for _, o := range g.Offsets {
+			end, ok := endOf[datagroup.Partition{Topic: kernelpb.TopicID(o.Topic), Index: o.Partition}]
+			// A time in the future comes from another clock, such as that of the lost site.
+			committedSince := ends.Time < o.CommitTime && o.CommitTime <= now
+			if ok && o.Offset > end && !committedSince {
+				o.Offset = end
+				o.LeaderEpoch = -1
+				lowered = append(lowered, o)
+			}
+		}
+		if len(lowered) == 0 {
+			continue
+		}
+
+		if _, err := home.Reset(ctx, &pb.ResetRequest{Tenant: tenant, Group: g.Name, Offsets: lowered}); err != nil {
+			failure = fmt.Errorf("group %q: %w", g.Name, err)
+			continue
+		}
+		s.cfg.Logger.Warn().Bytes("vhost", tenant.Name).Bytes("group", g.Name).Int("partitions", len(lowered)).
+			Msg("a recovery has lost records that a consumer group had read; lowered its offsets to where the partitions continue")
+	}
+	return failure
 }

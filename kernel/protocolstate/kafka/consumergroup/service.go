@@ -8,6 +8,7 @@ package consumergroup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -35,6 +36,10 @@ type Config struct {
 	Members func(metadata []byte) []kernel.GroupMember
 	// AvailableSince returns since when the node has had a majority of the catalog, without which it refuses logins.
 	AvailableSince func() time.Time
+	// RecoveryEpoch returns the epoch of the node's replica of a data group, which a forced quorum raises.
+	RecoveryEpoch func(group uint32) uint32
+	// StartingAlone reports whether the node has started as its cluster's only member, and serves no clients yet.
+	StartingAlone func() bool
 	// WriteOffsets is transaction.Service.WriteOffsets.
 	WriteOffsets func(
 		ctx context.Context,
@@ -92,6 +97,11 @@ func (s *Service) SetGroupSize(fn func(tenant, group string) int) { s.size.Store
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *state {
 	st := &state{service: s, leader: l, ctx: ctx, opened: time.Now(), sizes: sizes{due: make(chan struct{}, 1)}}
+	if err := errors.Join(st.loadEnds(), st.recordEnds()); err != nil && ctx.Err() == nil {
+		s.cfg.Logger.Warn().Err(err).Uint32("data_group", l.Location().Group).
+			Msg("failed to read or store the ends of recovered partitions; after a recovery, a consumer group may skip new records")
+	}
+
 	s.cfg.Router.Register(ctx, l.Location(), &pb.ConsumerGroups_ServiceDesc, st)
 	return st
 }
@@ -106,8 +116,7 @@ func (s *Service) watch(before, after *catalog.State, changes []catalog.Op) {
 			due = true
 		case catalog.DropTopic:
 			t, ok := before.TopicByID(op.ID)
-			mayHaveOffsets := ok && (t.Log || t.Fetched) // a commit sets Fetched on every other topic
-			due = due || mayHaveOffsets
+			due = due || (ok && mayHaveOffsets(t))
 		}
 	}
 	if !due {
@@ -125,6 +134,9 @@ func (s *Service) watch(before, after *catalog.State, changes []catalog.Op) {
 	}
 	s.sweeper.Wake()
 }
+
+// mayHaveOffsets reports whether a group may have committed an offset in t. A commit sets Fetched unless t is a log.
+func mayHaveOffsets(t *kernel.Topic) bool { return t.Log || t.Fetched }
 
 // home returns a tenant's name with its creation revision, and its home group.
 func (s *Service) home(tenant string) (*pb.Tenant, kernel.Location, error) {

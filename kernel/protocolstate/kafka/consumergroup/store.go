@@ -90,6 +90,9 @@ type state struct {
 	// writing is held for reading by the writes that keep a group from expiring. It is held exclusively to delete an
 	// expired group, and by Copy.
 	writing sync.RWMutex
+
+	lowering  sync.Mutex       // guards recovered once the leader serves
+	recovered []*recoveredEnds // to which offsets have yet to be lowered
 }
 
 // put writes or deletes offsets of a group in the leader's term. It waits for at most commitTimeout.
