@@ -11,7 +11,7 @@ package consumergroup
 //  3. The leader deletes the ends. Until then, each later leader repeats step 2.
 //
 // Step 2 leaves alone what was committed after step 1, so repeating it rewinds no group. A commit that is concurrent with
-// step 2 can be overwritten, which repeats records but skips none.
+// step 2, or whose time is from a clock that is ahead, can be overwritten, which repeats records but skips none.
 
 import (
 	"bytes"
@@ -156,11 +156,27 @@ func (st *state) currentEnds() (list []*recoveredEnds) {
 func (s *Service) LowerOffsets(ctx context.Context, group uint32) error {
 	for {
 		if st, ok := s.stores.At(kernel.Location{Group: group}); ok {
-			return st.lowerOffsets()
+			return st.awaitLowering(ctx)
 		}
 		if !kernel.Sleep(ctx, leaderPoll) {
 			return fmt.Errorf("wait for the leadership of data group %d: %w", group, ctx.Err())
 		}
+	}
+}
+
+// awaitLowering returns the result of one attempt, or the error of ctx. On a full disk, an attempt waits for each
+// consumer group in turn, so it can take much longer than a start may.
+func (st *state) awaitLowering(ctx context.Context) error {
+	result := make(chan error, 1)
+	if !st.service.stores.Go(func() { result <- st.lowerOffsets() }) {
+		return context.Canceled
+	}
+
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
