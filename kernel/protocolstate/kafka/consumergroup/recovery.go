@@ -52,7 +52,8 @@ type recoveryMark struct {
 // recoveredEnds holds the ends that some partitions of a tenant had at a recovery.
 type recoveredEnds struct {
 	Tenant     []byte         `json:"tenant"`
-	Time       int64          `json:"time"` // when they were read, in Unix milliseconds
+	Time       int64          `json:"time"`     // when they were read, in Unix milliseconds
+	Revision   uint64         `json:"revision"` // of the catalog at that time
 	Partitions []partitionEnd `json:"partitions"`
 
 	key  []byte
@@ -124,7 +125,8 @@ func (st *state) beginPut(key []byte, v any) error {
 func (st *state) currentEnds() (list []*recoveredEnds) {
 	cfg := &st.service.cfg
 	byTenant := map[string][]partitionEnd{}
-	cfg.View.State().Topics(func(t *kernel.Topic) {
+	view := cfg.View.State()
+	view.Topics(func(t *kernel.Topic) {
 		if !mayHaveOffsets(t) || t.Migrating() { // a migration copies the same records again
 			return
 		}
@@ -142,6 +144,7 @@ func (st *state) currentEnds() (list []*recoveredEnds) {
 			list = append(list, &recoveredEnds{
 				Tenant:     []byte(tenant),
 				Time:       cfg.Now().UnixMilli(),
+				Revision:   view.Revision(),
 				Partitions: partitions,
 				key:        fmt.Appendf(nil, "%s%d/%d", endsPrefix, st.leader.Term(), len(list)),
 			})
@@ -226,6 +229,12 @@ func (st *state) lowerOffsets() error {
 // applyEnds lowers the offsets that are beyond ends, and then deletes ends.
 func (st *state) applyEnds(ends *recoveredEnds) error {
 	s := st.service
+
+	// A restarted node can lead a data group before its catalog has caught up, and must not take a tenant for deleted then.
+	if revision := s.cfg.View.State().Revision(); revision < ends.Revision {
+		return fmt.Errorf("this node's catalog is at revision %d, and has yet to reach %d", revision, ends.Revision)
+	}
+
 	if tenant, home, err := s.home(string(ends.Tenant)); err == nil { // otherwise the tenant has been deleted
 		if err := s.lowerTenant(st.ctx, pb.NewConsumerGroupsClient(s.cfg.Router.At(home)), tenant, ends); err != nil {
 			return fmt.Errorf("tenant %q: %w", ends.Tenant, err)
