@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
 // A restore makes a cluster of one node, so an operator who restores on every node gets several.
@@ -36,6 +37,9 @@ func TestNodesOfOneJoinListInSeparateClustersAreAnError(t *testing.T) {
 	await(t, nodes[1].API(), "failing", "error", "node 1 at "+seeds[0])
 	wantStatus(t, nodes[0].Addresses, 1, "separate clusters")
 
+	// The error clears, but the join list still names two nodes that the cluster lacks.
 	nodes[1].Stop()
-	awaitNone(t, nodes[0].API())
+	wait.Value(wait.Within(t, clearTime), "only the warning about too few nodes", problemsAt(t, nodes[0].API()), func(list []problem) bool {
+		return len(list) == 1 && list[0].Kind == "few_nodes"
+	})
 }
