@@ -150,7 +150,13 @@ func (s *site) awaitSmall() {
 // restart kills all nodes and starts them again.
 func (s *site) restart() {
 	s.t.Helper()
-	harness.Must(s.t, s.ch.Close()) // waits until its acks are durable
+
+	// Closing a channel does not wait for the commit of its acks, but a later publish follows them in the only data group's log.
+	harness.Must(s.t, s.ch.Close())
+	barrier := s.channel()
+	harness.Declare(s.t, barrier, "barrier")
+	harness.PublishConfirmed(s.t, barrier, "", "barrier", amqp.Publishing{})
+
 	for _, n := range s.Nodes {
 		n.Kill()
 	}
