@@ -237,6 +237,9 @@ func (h *history) step(part int) bool {
 		switch {
 		case h.left != nil:
 		case errors.Is(err, vfs.ErrNoSpace):
+			if h.record != nil {
+				h.record.abandoned = true
+			}
 			h.seen.full++
 		case err != nil:
 			h.failf("flush: %v", err)

@@ -14,6 +14,15 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
+// unjoined gives the records of newRecord a negative timestamp, which keeps a flush from joining their batches.
+func unjoined(newRecord func(uint64) *kernel.Record) func(uint64) *kernel.Record {
+	return func(n uint64) *kernel.Record {
+		r := newRecord(n)
+		r.Timestamp = -1
+		return r
+	}
+}
+
 func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 	for name, damage := range map[string]func(t *testing.T, store *objectstoretest.Memory, key string, run segment.Run){
 		"absent": func(t *testing.T, store *objectstoretest.Memory, key string, _ segment.Run) {
@@ -37,9 +46,9 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			parts, id := queue(t, g, 1, 1, kernel.Retention{})
 			for n := range uint64(3 * perSegment) { // a batch each
 				if name == "batch" {
-					publishRecords(t, g, g.Targets(parts...), n, n+1, wide)
+					publishRecords(t, g, g.Targets(parts...), n, n+1, unjoined(wide))
 				} else {
-					publish(t, g, g.Targets(parts...), n, n+1)
+					publishRecords(t, g, g.Targets(parts...), n, n+1, unjoined(numbered))
 				}
 				if (n+1)%perSegment == 0 {
 					flushNow(t, g)

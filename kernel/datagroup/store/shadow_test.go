@@ -18,11 +18,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -34,11 +36,19 @@ type recording struct {
 	digests map[uint64]digest
 	rng     *rand.Rand
 	err     error
+
+	// abandoned is set once a flush has hit a full disk. The history's node has no other replica, so it abandons that
+	// flush, and its next one may join batches that the followers keep apart.
+	abandoned bool
 }
 
 // digest hashes a replica's state at one index.
 type digest struct {
 	tables, windows, keys, records uint64
+
+	// batches covers the stored bytes. A flush joins batches, and each replica completes it in its own time, so only
+	// replicas without a pending flush must agree.
+	batches uint64
 }
 
 // recorder records the entries an FSM applies and checks that replayed entries match.
@@ -84,6 +94,9 @@ func (r *recording) look(h *history) {
 	if h.g.fsm.Index() < r.entries[len(r.entries)-1].Index {
 		d.keys = 0 // KV state may be ahead of the FSM after a restart
 	}
+	if r.abandoned || h.g.snapshots.Queued() > 0 {
+		d.batches = 0
+	}
 	r.digests[h.g.fsm.Index()] = d
 }
 
@@ -95,11 +108,11 @@ func digestOf(g *Replica) (d digest, err error) {
 	d.tables = xxhash.Sum64(g.fsm.Snapshot().AppendTo(nil))
 	d.windows = xxhash.Sum64(snapshot.AppendWindows(nil, all))
 	d.keys = g.kv.Sum()
-	sum := xxhash.New()
+	records, batches := xxhash.New(), xxhash.New()
 
 	for _, id := range g.partitionIDs() {
 		p := g.partition(id).Log
-		_, _ = fmt.Fprintln(sum, id, p.Start(), p.End())
+		_, _ = fmt.Fprintln(records, id, p.Start(), p.End())
 		for at, end := p.Start(), p.End(); at < end; {
 			b, err := p.Read(at, 1, nil)
 			if err != nil {
@@ -108,13 +121,40 @@ func digestOf(g *Replica) (d digest, err error) {
 			if len(b) == 0 {
 				break
 			}
-			_, _ = sum.Write(b)
+
+			_, _ = batches.Write(b)
+			if err := digestRecords(records, b, at); err != nil {
+				return d, fmt.Errorf("partition %d at %d: %w", id, at, err)
+			}
 			at = int64(binary.BigEndian.Uint64(b)) + int64(binary.BigEndian.Uint32(b[23:])) + 1
 		}
 	}
 
-	d.records = sum.Sum64()
+	d.records = records.Sum64()
+	d.batches = batches.Sum64()
 	return d, nil
+}
+
+// digestRecords adds a batch to sum in a form that a flush does not change. A batch that may be joined counts as its
+// records from the offset start on.
+func digestRecords(sum *xxhash.Digest, batch []byte, start int64) error {
+	if record.Attributes(batch)&record.AttrBrokerEncoded == 0 {
+		_, err := sum.Write(batch)
+		return err
+	}
+
+	var it record.Iter
+	if err := it.Reset(batch, nil); err != nil {
+		return err
+	}
+
+	for it.SkipTo(start); it.Next(); {
+		var one kernel.BatchWriter
+		one.Append(it.View())
+		_, _ = fmt.Fprintln(sum, record.Attributes(batch), record.ProducerID(batch))
+		_, _ = sum.Write(one.Bytes(0))
+	}
+	return it.Err()
 }
 
 // shadow is a follower that replays a recorded history with its own shard count, clock
@@ -261,6 +301,13 @@ func (s *shadow) check() {
 	s.quiet()
 	got, err := digestOf(s.g)
 	must(s.t, err)
+
+	if s.g.snapshots.Queued() > 0 {
+		want.batches, got.batches = 0, 0
+	} else if want.batches == 0 { // the followers must still agree with each other
+		want.batches = got.batches
+		s.record.digests[s.g.fsm.Index()] = want
+	}
 	if want.keys == 0 || s.g.fsm.Index() < s.ahead {
 		want.keys, got.keys = 0, 0
 	}
