@@ -72,7 +72,7 @@ type Config struct {
 
 	// KeepPeers replaces KeepBytes while the group has other members, so that a briefly
 	// absent follower needs no checkpoint; default 64 MiB, and at least KeepBytes.
-	// Less is kept while the log is short of disk space.
+	// While the disk is almost full, the group retains only a sixteenth of KeepPeers.
 	KeepPeers int64
 
 	// MaxAppendEntries limits the entries in a group commit, an append RPC and an Apply

@@ -66,7 +66,7 @@ type partitionEnd struct {
 	End   int64  `json:"end"`
 }
 
-// loadEnds reads the ends that earlier leaders have left.
+// loadEnds reads the end offsets that an earlier leader stored after a recovery and has not finished applying.
 func (st *state) loadEnds() error {
 	return st.leader.Store().Iterate([]byte(endsPrefix), func(key, value []byte) error {
 		ends := &recoveredEnds{key: bytes.Clone(key)}
@@ -79,7 +79,7 @@ func (st *state) loadEnds() error {
 }
 
 // recordEnds records the ends of the partitions if the data group has just been recovered. The leader must not serve yet.
-// If a write fails, as on a full disk, this term still knows the ends.
+// If a write fails, as on a full disk, this leader still lowers the offsets from its copy in memory.
 func (st *state) recordEnds() error {
 	cfg := &st.service.cfg
 	now := recoveryMark{
