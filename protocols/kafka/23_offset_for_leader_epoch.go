@@ -13,8 +13,9 @@ import (
 // v2: the client's current leader epoch (KIP-320)
 // v3: replica ID, ignored
 //
-// Committed records are never truncated and all batches are returned with the leader's
-// term as their epoch, so every epoch ends at the log end offset.
+// All batches are returned with the leader's term as their epoch, and an election loses no committed record. An epoch
+// therefore ends at the log end offset, unless a recovery has followed it. Then it ends where the partition continued,
+// and a consumer that had read further goes back, as after an unclean leader election in Kafka.
 
 func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
 	var queries offsetQueries
@@ -38,7 +39,8 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 			queries.add(t, q.Partition, datagroup.LogEnd, 0, func(a *datagroup.LogAnswer) {
 				rp.ErrorCode = topicCode(a.Err)
 				if rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= c.srv.cfg.epochOf(uint64(a.Epoch)) {
-					rp.EndOffset, rp.LeaderEpoch = a.Offset, q.LeaderEpoch
+					rp.EndOffset = c.srv.node.groups.EpochEnd(t, q.Partition, q.LeaderEpoch, a.Offset)
+					rp.LeaderEpoch = q.LeaderEpoch
 				}
 			})
 		}

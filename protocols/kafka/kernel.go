@@ -61,13 +61,14 @@ type nodeLease interface {
 	AwaitLease(ctx context.Context) error
 }
 
-// groupService is the part of consumergroup.Service that the group coordinator uses.
+// groupService is the part of consumergroup.Service that the group coordinator and OffsetForLeaderEpoch use.
 type groupService interface {
 	Coordinate(tenant string) (consumergroup.Epoch, context.Context, error)
 	Forward(ctx context.Context, id kernel.Identity, clientHost string, request []byte) ([]byte, error)
 	Metadata(by consumergroup.Epoch, group string) ([]byte, error)
 	PutMetadata(ctx context.Context, by consumergroup.Epoch, group string, value []byte) error
 	HasOffsets(by consumergroup.Epoch, group string) bool
+	EpochEnd(t *kernel.Topic, partition, epoch int32, logEnd int64) int64
 	RecordJoin(tenant, group string)
 	RecordFailure(tenant, group string, refused []consumergroup.Offset, cause string)
 	StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, err error)

@@ -11,6 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
@@ -45,6 +46,63 @@ func checkOffset(ctx context.Context, admin *kadm.Client, topic string, want int
 		return fmt.Errorf("the committed offset in %s: got %d, want %d", topic, got.At, want)
 	}
 	return err
+}
+
+// firstRecord returns the first record that a consumer of "jobs" gets from a position.
+func firstRecord(t *testing.T, n *harness.Node, from kgo.Offset) *kgo.Record {
+	t.Helper()
+	partitions := map[string]map[int32]kgo.Offset{"jobs": {0: from}}
+	client, err := clustertest.KafkaClient([]*harness.Node{n}, kgo.ConsumePartitions(partitions))
+	harness.Must(t, err)
+	defer client.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), offsetsPatience)
+	defer cancel()
+	for ctx.Err() == nil {
+		if records := client.PollFetches(ctx).Records(); len(records) > 0 {
+			return records[0]
+		}
+	}
+	t.Fatalf("fetch from %v: got no record, want one", from)
+	return nil
+}
+
+// A consumer has read records that a recovery loses, and new records pass its position before it reconnects.
+func TestConsumerGoesBackToWhereARecoveredPartitionContinues(t *testing.T) {
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
+	survivor, other := a.Cluster.Nodes[2], a.Cluster.Nodes[0]
+	harness.Declare(t, clustertest.OpenAMQP(t, other, true).Channel, "jobs")
+	clustertest.PublishBody(t, other, "kept", "jobs")
+	firstRecord(t, other, kgo.NewOffset().AtStart())
+	a.Must(a.Cluster.SameChecksums(offsetsPatience), "wait for the followers")
+
+	survivor.Kill()
+	clustertest.PublishBody(t, other, "lost", "jobs", "jobs")
+	lost := firstRecord(t, other, kgo.NewOffset().At(2))
+	for _, n := range a.Cluster.Nodes[:2] {
+		n.Kill()
+		n.Removed = true
+	}
+	if out, code := harness.Command(t, offsetsPatience, "recover", "--data", survivor.Dir, "--force-new-cluster", "--yes"); code != 0 {
+		t.Fatalf("recover: got exit code %d, want 0: %s", code, out)
+	}
+	a.Must(survivor.Run(), "start the recovered node")
+	clustertest.PublishBody(t, survivor, "new", "jobs", "jobs", "jobs")
+
+	checkNext := func(what string, last *kgo.Record, want int64) *kgo.Record {
+		t.Helper()
+		got := firstRecord(t, survivor, kgo.NewOffset().At(last.Offset+1).WithEpoch(last.LeaderEpoch))
+		if got.Offset != want {
+			t.Fatalf("the offset after %s: got %d, want %d", what, got.Offset, want)
+		}
+		return got
+	}
+	fresh := checkNext("a lost record", lost, 1)
+
+	survivor.Kill()
+	a.Must(survivor.Run(), "restart the node")
+	checkNext("a lost record and a restart", lost, 1)
+	checkNext("a new record and a restart", fresh, 2)
 }
 
 // Messages that have become due are released as soon as the node starts, and take the offsets of the lost records.
@@ -134,6 +192,7 @@ func TestGroupSkipsNoRecordAfterAForcedQuorum(t *testing.T) {
 	a.Must(err, "declare a queue")
 	clustertest.PublishBody(t, survivor, "before", "jobs")
 	commitOffset(t, survivor, "jobs", 3)
+	epoch := firstRecord(t, survivor, kgo.NewOffset().AtStart()).LeaderEpoch
 	a.Must(a.Cluster.SameChecksums(offsetsPatience), "wait for the followers")
 	for _, n := range lost {
 		n.Kill()
@@ -158,4 +217,7 @@ func TestGroupSkipsNoRecordAfterAForcedQuorum(t *testing.T) {
 	wait.NoError(patient, "the group continues at the first new record", func() error {
 		return checkOffset(t.Context(), admin, "jobs", 1)
 	})
+	if got := firstRecord(t, survivor, kgo.NewOffset().At(3).WithEpoch(epoch)); got.Offset != 1 {
+		t.Errorf("the next offset of a consumer that has kept its position: got %d, want 1", got.Offset)
+	}
 }

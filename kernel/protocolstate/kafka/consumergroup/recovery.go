@@ -8,10 +8,13 @@ package consumergroup
 //     key-value state. No append precedes that write, whether it comes from a client or from the broker itself.
 //  2. The leader lowers the offsets in each tenant's home group, and tries again until it succeeds. It serves meanwhile,
 //     because the home group may itself be waiting for a recovery.
-//  3. The leader deletes the ends. Until then, each later leader repeats step 2.
+//  3. When Config.Retention has passed, the leader deletes the ends. Until then, each later leader repeats step 2.
 //
 // Step 2 leaves alone what was committed after step 1, so repeating it rewinds no group. A commit that is concurrent with
-// step 2, or whose time is from a clock that is ahead, can be overwritten, which repeats records but skips none.
+// step 2, or whose time is from a wrong clock, can be overwritten, which repeats records but skips none.
+//
+// The ends outlast step 2 because a consumer that keeps running has its position in memory. When it reconnects, it asks
+// where the leader epoch of its last record ended (KIP-320), and EpochEnd answers from the ends.
 
 import (
 	"bytes"
@@ -27,7 +30,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 const (
@@ -56,8 +58,10 @@ type recoveredEnds struct {
 	Revision   uint64         `json:"revision"` // of the catalog at that time
 	Partitions []partitionEnd `json:"partitions"`
 
-	key  []byte
-	done bool
+	key       []byte
+	term      uint64 // of the leader that read them; part of the key
+	inherited bool   // from an earlier leader
+	done      bool   // this leader has lowered the offsets
 }
 
 type partitionEnd struct {
@@ -66,10 +70,53 @@ type partitionEnd struct {
 	End   int64  `json:"end"`
 }
 
-// loadEnds reads the end offsets that an earlier leader stored after a recovery and has not finished applying.
+// termStart is the offset at which a partition continued in the first term after a recovery.
+type termStart struct {
+	term   uint64
+	offset int64
+}
+
+// termStarts has an element for each recent recovery of a partition.
+type termStarts map[datagroup.Partition][]termStart
+
+func indexEnds(list []*recoveredEnds) termStarts {
+	starts := termStarts{}
+	for _, ends := range list {
+		for _, p := range ends.Partitions {
+			id := datagroup.Partition{Topic: kernelpb.TopicID(p.Topic), Index: p.Index}
+			starts[id] = append(starts[id], termStart{term: ends.term, offset: p.End})
+		}
+	}
+	return starts
+}
+
+func (starts termStarts) epochEnd(p datagroup.Partition, epoch int32, end int64) int64 {
+	for _, start := range starts[p] {
+		if int64(epoch) < int64(start.term) {
+			end = min(end, start.offset)
+		}
+	}
+	return end
+}
+
+// EpochEnd returns the offset up to which a partition still has the records that were fetched in a leader epoch (KIP-320).
+// That is logEnd unless a recovery has followed the epoch. Only the partition's leader knows of recoveries, for at least
+// Config.Retention; other nodes return logEnd. EpochEnd does not block.
+func (s *Service) EpochEnd(t *kernel.Topic, partition, epoch int32, logEnd int64) int64 {
+	st, ok := s.stores.At(t.LocationOf(partition))
+	if !ok {
+		return logEnd
+	}
+	return st.starts.epochEnd(datagroup.Partition{Topic: t.ID, Index: partition}, epoch, logEnd)
+}
+
+// loadEnds reads the end offsets that earlier leaders stored after recoveries.
 func (st *state) loadEnds() error {
 	return st.leader.Store().Iterate([]byte(endsPrefix), func(key, value []byte) error {
-		ends := &recoveredEnds{key: bytes.Clone(key)}
+		ends := &recoveredEnds{key: bytes.Clone(key), inherited: true}
+		if _, err := fmt.Sscanf(string(key), endsPrefix+"%d/", &ends.term); err != nil {
+			return fmt.Errorf("key %q: %w", key, err)
+		}
 		if err := json.Unmarshal(value, ends); err != nil {
 			return err
 		}
@@ -147,6 +194,7 @@ func (st *state) currentEnds() (list []*recoveredEnds) {
 				Revision:   view.Revision(),
 				Partitions: partitions,
 				key:        fmt.Appendf(nil, "%s%d/%d", endsPrefix, st.leader.Term(), len(list)),
+				term:       st.leader.Term(),
 			})
 		}
 	}
@@ -183,9 +231,31 @@ func (st *state) awaitLowering(ctx context.Context) error {
 	}
 }
 
-// finishRecovery repeats lowerOffsets until it succeeds or the term ends.
+// finishRecovery lowers the offsets, and then deletes the ends as they expire. It returns early if the term ends.
 func (st *state) finishRecovery() {
+	st.lowerUntilDone()
+
+	cfg := &st.service.cfg
+	for _, ends := range st.recovered {
+		age := max(cfg.Now().Sub(time.UnixMilli(ends.Time)), 0)
+		if !kernel.Sleep(st.ctx, cfg.Retention-age) {
+			return
+		}
+
+		if err := st.leader.Put(st.ctx, []kernel.KV{{Key: ends.key}}); err != nil && st.ctx.Err() == nil {
+			cfg.Logger.Warn().Err(err).Uint32("data_group", st.leader.Location().Group).
+				Msg("failed to delete the ends of recovered partitions; the next leader tries again")
+		}
+	}
+}
+
+// lowerUntilDone repeats lowerOffsets until it succeeds or the term ends.
+func (st *state) lowerUntilDone() {
 	var logged time.Time
+	if !slices.ContainsFunc(st.recovered, func(ends *recoveredEnds) bool { return !ends.inherited }) {
+		logged = time.Now() // after an ordinary election, the home group may briefly lack a leader too
+	}
+
 	for {
 		err := st.lowerOffsets()
 		if err == nil || !kernel.Sleep(st.ctx, loweringRetry) {
@@ -207,6 +277,9 @@ func (st *state) lowerOffsets() error {
 
 	byHome := map[kernel.Location][]int{}
 	for i, ends := range st.recovered {
+		if ends.done {
+			continue
+		}
 		_, home, _ := st.service.home(string(ends.Tenant)) // zero for a deleted tenant
 		byHome[home] = append(byHome[home], i)
 	}
@@ -222,11 +295,10 @@ func (st *state) lowerOffsets() error {
 	}
 	homes.Wait()
 
-	st.recovered = slices.DeleteFunc(st.recovered, func(ends *recoveredEnds) bool { return ends.done })
 	return cmp.Or(errs...)
 }
 
-// applyEnds lowers the offsets that are beyond ends, and then deletes ends.
+// applyEnds lowers the offsets that are beyond ends.
 func (st *state) applyEnds(ends *recoveredEnds) error {
 	s := st.service
 
@@ -241,12 +313,8 @@ func (st *state) applyEnds(ends *recoveredEnds) error {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(st.ctx, rpc.Timeout)
-	defer cancel()
-
-	err := st.leader.Put(ctx, []kernel.KV{{Key: ends.key}})
-	ends.done = err == nil
-	return err
+	ends.done = true
+	return nil
 }
 
 // lowerTenant lowers the offsets of a tenant's groups. After a failure it goes on with the other groups.
@@ -267,8 +335,9 @@ func (s *Service) lowerTenant(ctx context.Context, home pb.ConsumerGroupsClient,
 		var lowered []*pb.Offset
 		for _, o := range g.Offsets {
 			end, ok := endOf[datagroup.Partition{Topic: kernelpb.TopicID(o.Topic), Index: o.Partition}]
-			// A time in the future comes from another clock, such as that of the lost site.
-			committedSince := ends.Time < o.CommitTime && o.CommitTime <= now
+			// A time in the future comes from another clock, such as that of the lost site. For a later leader it
+			// is more likely a new commit on a node whose clock is slightly ahead, and lowering it could repeat days of records.
+			committedSince := ends.Time < o.CommitTime && (o.CommitTime <= now || ends.inherited)
 			if ok && o.Offset > end && !committedSince {
 				o.Offset = end
 				o.LeaderEpoch = -1

@@ -9,8 +9,10 @@ import (
 
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
 )
@@ -25,7 +27,7 @@ type fakeHome struct {
 }
 
 func (h *fakeHome) List(context.Context, *pb.ListRequest, ...grpc.CallOption) (*pb.ListResponse, error) {
-	return &pb.ListResponse{Groups: h.groups}, nil
+	return proto.CloneOf(&pb.ListResponse{Groups: h.groups}), nil
 }
 
 func (h *fakeHome) Reset(_ context.Context, req *pb.ResetRequest, _ ...grpc.CallOption) (*kernelpb.Empty, error) {
@@ -60,5 +62,32 @@ func TestLoweringGoesOnAfterAFailureAndKeepsLaterCommits(t *testing.T) {
 	}
 	if want := map[string]int64{"beyond": end, "another clock": end}; !maps.Equal(home.resets, want) {
 		t.Errorf("the lowered offsets: got %v, want %v", home.resets, want)
+	}
+
+	clear(home.resets)
+	ends.inherited = true
+	if err := s.lowerTenant(t.Context(), home, &pb.Tenant{}, ends); !errors.Is(err, errRefused) {
+		t.Errorf("a later leader's error: got %v, want %v", err, errRefused)
+	}
+	if want := map[string]int64{"beyond": end}; !maps.Equal(home.resets, want) {
+		t.Errorf("the offsets that a later leader lowers: got %v, want %v", home.resets, want)
+	}
+}
+
+func TestEpochEndsAtTheLowestEndOfLaterRecoveries(t *testing.T) {
+	const logEnd = 100
+	topic := kernel.TopicID{1}
+	recovery := func(term uint64, end int64) *recoveredEnds {
+		return &recoveredEnds{term: term, Partitions: []partitionEnd{{Topic: topic[:], End: end}}}
+	}
+	starts := indexEnds([]*recoveredEnds{recovery(10, 5), recovery(20, 50), recovery(30, 40)})
+
+	for epoch, want := range map[int32]int64{9: 5, 10: 40, 29: 40, 30: logEnd} {
+		if got := starts.epochEnd(datagroup.Partition{Topic: topic}, epoch, logEnd); got != want {
+			t.Errorf("the end of epoch %d: got %d, want %d", epoch, got, want)
+		}
+	}
+	if got := starts.epochEnd(datagroup.Partition{Topic: topic, Index: 1}, 9, logEnd); got != logEnd {
+		t.Errorf("the end of an epoch in another partition: got %d, want %d", got, logEnd)
 	}
 }

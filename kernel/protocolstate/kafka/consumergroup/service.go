@@ -101,6 +101,7 @@ func (s *Service) open(ctx context.Context, l *leader.Leader) *state {
 		s.cfg.Logger.Warn().Err(err).Uint32("data_group", l.Location().Group).
 			Msg("failed to read or store the ends of recovered partitions; after a recovery, a consumer group may skip new records")
 	}
+	st.starts = indexEnds(st.recovered)
 
 	s.cfg.Router.Register(ctx, l.Location(), &pb.ConsumerGroups_ServiceDesc, st)
 	return st

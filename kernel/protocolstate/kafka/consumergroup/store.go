@@ -91,8 +91,11 @@ type state struct {
 	// expired group, and by Copy.
 	writing sync.RWMutex
 
-	lowering  sync.Mutex       // guards recovered once the leader serves
-	recovered []*recoveredEnds // to which offsets have yet to be lowered
+	// These two are fixed once the leader serves.
+	recovered []*recoveredEnds
+	starts    termStarts // an index of recovered
+
+	lowering sync.Mutex // guards recoveredEnds.done
 }
 
 // put writes or deletes offsets of a group in the leader's term. It waits for at most commitTimeout.
