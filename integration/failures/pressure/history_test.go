@@ -111,6 +111,35 @@ func TestConsumingTheBacklogEndsTheDiskAlarm(t *testing.T) {
 	}
 }
 
+// The log keeps only totals in memory for the records in old segments. With one queue those totals are large, and with
+// forty they are small.
+func TestHistoryInManySegmentsEndsTheDiskAlarm(t *testing.T) {
+	slow.Skip(t)
+	for _, count := range []int{1, 40} {
+		t.Run(fmt.Sprint(count, " queues"), func(t *testing.T) {
+			const size = 64 << 10
+			each := 160 << 20 / size / count
+			volume := smallVolume(t, "480m")
+			b := harness.Start(t, "--data", filepath.Join(volume, "data"),
+				"--disk-low", "160MiB", "--storage-flush-size", "4MiB", "--retention-budget", "200MiB")
+			s := smallNodes{Addresses: b.Addresses, kill: b.Kill, volumes: []string{volume}}
+			p := newProducer(t, s.Addresses)
+			queues := declareInGroups(t, p, count, 1)
+			for range each {
+				for _, queue := range queues {
+					confirmed(t, p.publish(t, queue, incompressible(size)))
+				}
+			}
+			s.consumeAll(t, each, queues...)
+
+			s.fill(t, 85<<20) // a smaller write-ahead log cannot end this alarm
+
+			s.awaitNoAlarm(t)
+			confirmed(t, p.publish(t, queues[0], nil))
+		})
+	}
+}
+
 func TestDiskAlarmDeletesNoHistoryInVain(t *testing.T) {
 	slow.Skip(t)
 	for name, c := range map[string]struct {

@@ -191,16 +191,17 @@ func sumGains(gains []evictionGain) (bytes int64) {
 
 // historySurvey collects the sizes of the default replay history from the shards.
 type historySurvey struct {
-	mu            sync.Mutex
-	awaited       int // shards
-	usage         budgetUsage
+	mu      sync.Mutex
+	awaited int              // shards
+	history map[uint64]int64 // bytes on disk, by segment ID
+
 	keptUnflushed int64            // bytes of all other unflushed records
 	topics        []kernel.TopicID // those with history
 }
 
 // surveyHistory starts a survey, and does not wait for it.
 func surveyHistory(shards []*shard) *historySurvey {
-	survey := &historySurvey{awaited: len(shards), usage: budgetUsage{segments: make(map[uint64]int64)}}
+	survey := &historySurvey{awaited: len(shards), history: make(map[uint64]int64)}
 	for _, s := range shards {
 		s.ask(func() { survey.add(s) })
 	}
@@ -224,8 +225,11 @@ func (h *historySurvey) add(s *shard) {
 			inRange := min(p.Log.BytesFrom(part.from), unflushed) - min(p.Log.BytesFrom(part.to), unflushed)
 			settled := int64(float64(inRange) * part.fraction)
 			h.keptUnflushed -= settled
-			h.usage.segments[unflushedID] += settled
-			h.usage.add(p, part)
+			h.history[unflushedID] += settled
+			for id, bytes := range p.Log.BytesInEachSegment(part.from, part.to) {
+				h.history[id] += int64(float64(bytes) * part.fraction)
+			}
+
 			h.topics = append(h.topics, t.ID)
 		}
 	}
@@ -248,12 +252,12 @@ func (h *historySurvey) gains(m *fsm.Machine, room int64) (gains []evictionGain)
 	add := func(id uint64, size, kept int64) {
 		gain := evictionGain{segment: id}
 		if kept <= room {
-			gain.bytes = max(min(size-kept, h.usage.segments[id]), 0)
+			gain.bytes = max(min(size-kept, h.history[id]), 0)
 		}
 		gains = append(gains, gain)
 	}
 	for _, st := range m.Log().Segments() {
-		add(st.ID, min(st.Size, st.LiveStored), max(st.LiveStored-h.usage.segments[st.ID], 0))
+		add(st.ID, min(st.Size, st.LiveStored), max(st.LiveStored-h.history[st.ID], 0))
 	}
 	add(unflushedID, flushSize(m), h.keptUnflushed)
 	return gains
