@@ -132,7 +132,7 @@ func TestHistoryInManySegmentsEndsTheDiskAlarm(t *testing.T) {
 			}
 			s.consumeAll(t, each, queues...)
 
-			s.fill(t, 85<<20) // a smaller write-ahead log cannot end this alarm
+			s.fill(t, 52<<20) // this alarm ends only if about half of the history is deleted
 
 			s.awaitNoAlarm(t)
 			confirmed(t, p.publish(t, queues[0], nil))
@@ -225,8 +225,16 @@ func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 
 			s.fill(t, 150<<20)
 
-			s.consumeAll(t, c.earlierJobs+jobs, queues...)
-			s.awaitNoAlarm(t)
+						s.consumeAll(t, c.earlierJobs+jobs, queues...)
+
+			// Eviction ends when a majority has space, so one node of three may keep its alarm.
+			if c.nodes == 1 {
+				s.awaitNoAlarm(t)
+			}
+			for _, queue := range queues {
+				confirmed(t, p.publish(t, queue, nil))
+			}
+
 		})
 	}
 }
