@@ -88,13 +88,14 @@ func startSites(t *testing.T, size int) *sites {
 }
 
 func (s *sites) start(i int) {
-	n, err := node.Open(s.t.Context(), s.configs[i])
+		cfg := s.configs[i]
+	n, err := node.Open(s.t.Context(), cfg)
 	must(s.t, err)
 	n.Start()
 
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var serving sync.WaitGroup
-	serving.Go(func() { ServeSwitches(ctx, n, s.configs[i].DataDir, zerolog.Nop()) })
+	serving.Go(func() { ServeSwitches(ctx, n, cfg.DataDir, zerolog.Nop()) })
 	s.nodes[i] = n
 	s.stops[i] = func() {
 		cancel()
