@@ -225,7 +225,7 @@ func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 
 			s.fill(t, 150<<20)
 
-						s.consumeAll(t, c.earlierJobs+jobs, queues...)
+			s.consumeAll(t, c.earlierJobs+jobs, queues...)
 
 			// Eviction ends when a majority has space, so one node of three may keep its alarm.
 			if c.nodes == 1 {

@@ -88,7 +88,7 @@ func startSites(t *testing.T, size int) *sites {
 }
 
 func (s *sites) start(i int) {
-		cfg := s.configs[i]
+	cfg := s.configs[i]
 	n, err := node.Open(s.t.Context(), cfg)
 	must(s.t, err)
 	n.Start()
