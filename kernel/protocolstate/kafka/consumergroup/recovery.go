@@ -13,7 +13,7 @@ package consumergroup
 // Step 2 leaves alone what was committed after step 1, so repeating it rewinds no group. A commit that is concurrent with
 // step 2, or whose time is from a wrong clock, can be overwritten, which repeats records but skips none.
 //
-// The ends outlast step 2 because a consumer that keeps running has its position in memory. When it reconnects, it asks
+// The end offsets are kept after step 2 because a running consumer has its position in memory. When it reconnects, it asks
 // where the leader epoch of its last record ended (KIP-320), and EpochEnd answers from the ends.
 
 import (
@@ -231,7 +231,8 @@ func (st *state) awaitLowering(ctx context.Context) error {
 	}
 }
 
-// finishRecovery lowers the offsets, and then deletes the ends as they expire. It returns early if the term ends.
+// finishRecovery lowers the committed offsets that are beyond the recorded end offsets, and later deletes those end
+// offsets when they expire. It returns early if this node stops leading the data group.
 func (st *state) finishRecovery() {
 	st.lowerUntilDone()
 

@@ -91,7 +91,7 @@ type state struct {
 	// expired group, and by Copy.
 	writing sync.RWMutex
 
-	// These two are fixed once the leader serves.
+	// The end offsets of recent recoveries. Neither field is assigned again once the leader serves requests.
 	recovered []*recoveredEnds
 	starts    termStarts // an index of recovered
 
