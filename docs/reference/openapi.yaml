@@ -395,6 +395,28 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/Checksums'}}}
         default: {$ref: '#/components/responses/Error'}
+  /api/cluster/data-groups/{group}/force-quorum:
+    post:
+      operationId: postClusterDataGroupsByGroupForceQuorum
+      tags: [Cluster]
+      summary: Recover a data group that has lost its quorum
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters: [{name: group, in: path, required: true, schema: {type: integer, maximum: 4294967295, minimum: 0}}]
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RecoverySettings'}}}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/GroupRecovery'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/cluster/data-groups/{group}/leader:
+    put:
+      operationId: putClusterDataGroupsByGroupLeader
+      tags: [Cluster]
+      summary: Move the leader of a data group
+      description: Needs the tag administrator. Refuses unknown input.
+      parameters: [{name: group, in: path, required: true, schema: {type: integer, maximum: 4294967295, minimum: 0}}]
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/LeaderSettings'}}}}
+      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/cluster/finalize:
     post:
       operationId: postClusterFinalize
@@ -405,28 +427,6 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/ClusterVersion'}}}
-        default: {$ref: '#/components/responses/Error'}
-  /api/cluster/groups/{group}/leader:
-    put:
-      operationId: putClusterGroupsByGroupLeader
-      tags: [Cluster]
-      summary: Move the leader of a data group
-      description: Needs the tag administrator. Refuses unknown input.
-      parameters: [{name: group, in: path, required: true, schema: {type: integer, maximum: 4294967295, minimum: 0}}]
-      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/LeaderSettings'}}}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
-  /api/cluster/groups/{group}/recover:
-    post:
-      operationId: postClusterGroupsByGroupRecover
-      tags: [Cluster]
-      summary: Recover a data group that has lost its quorum
-      description: Needs the tag administrator. Refuses unknown input.
-      parameters: [{name: group, in: path, required: true, schema: {type: integer, maximum: 4294967295, minimum: 0}}]
-      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RecoverySettings'}}}}
-      responses:
-        "200":
-          description: OK
-          content: {application/json: {schema: {$ref: '#/components/schemas/GroupRecovery'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/cluster/intended-size:
     put:
@@ -5835,14 +5835,14 @@ components:
         peer_host: {type: string}
         prefetch_count: {type: integer, x-omitempty: true}
         protocol: {type: string}
-        standby:
-          type: boolean
-          description: another consumer is the single active consumer
-          x-omitempty: true
         user: {type: string, x-omitempty: true}
         user_provided_name:
           type: string
           description: the name that the client gave its connection
+          x-omitempty: true
+        waiting:
+          type: boolean
+          description: another consumer is the single active consumer
           x-omitempty: true
     LogGroup:
       type: object

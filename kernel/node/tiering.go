@@ -137,21 +137,21 @@ func (n *Node) TierStatus() TierStatus {
 }
 
 var (
-	descTierUp = newDesc("tier_store_up",
+	descTierUp = newDesc("tiered_storage_store_up",
 		"0 while the object store does not answer this node, or is not the one that holds the segments.")
-	descTierErrors     = newDesc("tier_errors_total", "Failed reads, probes, uploads, evictions, repairs and deletions.")
-	descTierUploaded   = newDesc("tier_uploaded_bytes_total", "Segment bytes written to the object store.")
-	descTierDownloaded = newDesc("tier_downloaded_bytes_total", "Bytes read from the object store for readers and run tables.")
-	descTierVerified   = newDesc("tier_verified_bytes_total", "Bytes read from the object store to verify objects.")
-	descTierEvicted    = newDesc("tier_evicted_segments_total", "Local copies of remote segments that were deleted.")
-	descTierDeleted    = newDesc("tier_deleted_objects_total", "Objects deleted from the object store.")
-	descTierRepaired   = newDesc("tier_repaired_objects_total", "Damaged or absent objects that were replaced.")
-	descTierCache      = newDesc("tier_cache_bytes", "Memory for data read from the object store.")
-	descTierRemote     = newDesc("tier_remote_bytes", "Size of the group's live segments in the object store.", "data_group")
-	descTierLocal      = newDesc("tier_local_bytes", "Size of the group's live segments on this node's disk.", "data_group")
-	descTierLocalOnly  = newDesc("tier_local_only_bytes",
+	descTierErrors     = newDesc("tiered_storage_errors_total", "Failed reads, probes, uploads, evictions, repairs and deletions.")
+	descTierUploaded   = newDesc("tiered_storage_uploaded_bytes_total", "Segment bytes written to the object store.")
+	descTierDownloaded = newDesc("tiered_storage_downloaded_bytes_total", "Bytes read from the object store for readers and run tables.")
+	descTierVerified   = newDesc("tiered_storage_verified_bytes_total", "Bytes read from the object store to verify objects.")
+	descTierEvicted    = newDesc("tiered_storage_evicted_segments_total", "Local copies of remote segments that were deleted.")
+	descTierDeleted    = newDesc("tiered_storage_deleted_objects_total", "Objects deleted from the object store.")
+	descTierRepaired   = newDesc("tiered_storage_repaired_objects_total", "Damaged or absent objects that were replaced.")
+	descTierCache      = newDesc("tiered_storage_cache_bytes", "Memory for data read from the object store.")
+	descTierRemote     = newDesc("tiered_storage_remote_bytes", "Size of the group's live segments in the object store.", "data_group")
+	descTierLocal      = newDesc("tiered_storage_local_bytes", "Size of the group's live segments on this node's disk.", "data_group")
+	descTierLocalOnly  = newDesc("tiered_storage_local_only_bytes",
 		"Size of the local segments that are not in the object store.", "data_group")
-	descTierDamaged = newDesc("tier_damaged_objects",
+	descTierDamaged = newDesc("tiered_storage_damaged_objects",
 		"Damaged or absent objects of which no intact copy was found.", "data_group")
 
 	tierDescs = []*prometheus.Desc{descTierUp, descTierErrors,

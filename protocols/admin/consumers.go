@@ -39,14 +39,14 @@ func (s *Server) consumerInfo(m *status.Consumer) api.Consumer {
 	info.Channel.Client = cmp.Or(string(x.GivenName), string(x.ClientId))
 	info.Channel.Host, info.Channel.Port = hostPort(x.Remote)
 	if m.State != nil {
-		info.Active = !isStandby(m.State)
+		info.Active = !isWaiting(m.State)
 		info.Activity = activityNames[m.State.Activity]
 		info.Timeout = m.State.Timeout
 	}
 	return info
 }
 
-func isStandby(m *statuspb.ConsumerState) bool { return kernel.Activity(m.Activity) == kernel.Standby }
+func isWaiting(m *statuspb.ConsumerState) bool { return kernel.Activity(m.Activity) == kernel.Standby }
 
 func consumedQueue(m *status.Consumer) string { return metacache.QueueName(m.Address.Kernel()) }
 

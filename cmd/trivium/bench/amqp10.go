@@ -14,7 +14,7 @@ import (
 // as amqpConfirm does. Unlike the clients of the other scenarios, Azure's client does not batch its writes, so it can
 // saturate before the broker does.
 func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
-	setup, err := dialAMQP(o.Target, o.User, o.Password)
+	setup, err := dialAMQP(o.Server, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
 	}
@@ -57,7 +57,7 @@ func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
 
 func dialAMQP10(ctx context.Context, o Options) (*amqp10.Conn, *amqp10.Sender, error) {
 	login := amqp10.SASLTypePlain(cmp.Or(o.User, "guest"), cmp.Or(o.Password, "guest"))
-	conn, err := amqp10.Dial(ctx, "amqp://"+o.Target, &amqp10.ConnOptions{SASLType: login})
+	conn, err := amqp10.Dial(ctx, "amqp://"+o.Server, &amqp10.ConnOptions{SASLType: login})
 	if err != nil {
 		return nil, nil, err
 	}

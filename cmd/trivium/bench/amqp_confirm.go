@@ -21,7 +21,7 @@ func amqpConfirm(ctx context.Context, o Options) (Result, error) { return fillAn
 func amqpBacklog(ctx context.Context, o Options) (Result, error) { return fillAndDrain(ctx, o, true) }
 
 func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error) {
-	setup, err := dialAMQP(o.Target, o.User, o.Password)
+	setup, err := dialAMQP(o.Server, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
 	}
@@ -77,7 +77,7 @@ type amqpPublishers struct {
 func dialAMQPPublishers(o Options, h *histogram) (*amqpPublishers, error) {
 	ps := &amqpPublishers{}
 	for range o.Publishers {
-		c, err := dialAMQP(o.Target, o.User, o.Password)
+		c, err := dialAMQP(o.Server, o.User, o.Password)
 		if err == nil {
 			ps.clients = append(ps.clients, c)
 			err = c.confirms()
@@ -186,7 +186,7 @@ func drainQueue(ctx context.Context, o Options, s *receivedSet, count uint64) er
 		return nil
 	}
 
-	c, err := dialAMQP(o.Target, o.User, o.Password)
+	c, err := dialAMQP(o.Server, o.User, o.Password)
 	if err != nil {
 		return err
 	}

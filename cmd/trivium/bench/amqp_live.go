@@ -12,7 +12,7 @@ import (
 // receive and acknowledge them. The run ends when everything has been received. Latency is
 // from the publish to the delivery.
 func amqpLive(ctx context.Context, o Options) (Result, error) {
-	setup, err := dialAMQP(o.Target, o.User, o.Password)
+	setup, err := dialAMQP(o.Server, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
 	}
@@ -86,7 +86,7 @@ func dialAMQPConsumers(o Options, queues []string) (cs amqpConsumers, err error)
 			own = append(own, queues[j%len(queues)])
 		}
 
-		c, err := dialAMQP(o.Target, o.User, o.Password)
+		c, err := dialAMQP(o.Server, o.User, o.Password)
 		if err == nil {
 			cs = append(cs, c)
 			err = c.consume(o.Prefetch, own...)

@@ -18,8 +18,8 @@ import (
 
 // Options are the parameters of one run.
 type Options struct {
-	Target      string // host:port of the broker; in the mixed scenario, its AMQP port
-	MQTTTarget  string // host:port for MQTT in the mixed scenario
+	Server      string // host:port of the broker; in the mixed scenario, its AMQP port
+	MQTTServer  string // host:port for MQTT in the mixed scenario
 	User        string // AMQP and MQTT user, empty = anonymous where possible
 	Password    string
 	Size        int           // payload bytes, at least headerSize
@@ -52,7 +52,7 @@ func (o Options) limitDuration(ctx context.Context) (context.Context, context.Ca
 // the measured time.
 type Result struct {
 	Scenario   string  `json:"scenario"`
-	Target     string  `json:"target"`
+	Server     string  `json:"server"`
 	Size       int     `json:"size_bytes"`
 	Seconds    float64 `json:"seconds"`
 	Published  uint64  `json:"published"`
@@ -123,11 +123,11 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 
 	res, err := s.run(ctx, o)
 	if err != nil {
-		return res, fmt.Errorf("%s against %s: %w", name, o.Target, err)
+		return res, fmt.Errorf("%s against %s: %w", name, o.Server, err)
 	}
 
 	res.Scenario = name
-	res.Target = o.Target
+	res.Server = o.Server
 	res.Size = o.Size
 	return res, nil
 }

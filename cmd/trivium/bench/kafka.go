@@ -14,7 +14,7 @@ import (
 
 func kafkaClient(o Options, opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(o.Target),
+		kgo.SeedBrokers(o.Server),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 	}, opts...)...)
 }

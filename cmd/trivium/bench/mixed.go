@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// mixed publishes over MQTT at QoS 1 (MQTTTarget) and consumes and acks over AMQP
-// (Target) from a durable queue bound to amq.topic. Latency is end to end.
+// mixed publishes over MQTT at QoS 1 (MQTTServer) and consumes and acks over AMQP
+// (Server) from a durable queue bound to amq.topic. Latency is end to end.
 func mixed(ctx context.Context, o Options) (Result, error) {
 	o.Outstanding = min(o.Outstanding, packetIDs-1)
-	c, err := dialAMQP(o.Target, o.User, o.Password)
+	c, err := dialAMQP(o.Server, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
 	}
@@ -33,7 +33,7 @@ func mixed(ctx context.Context, o Options) (Result, error) {
 
 	var latency histogram
 	s := newReceivedSet(o.Publishers)
-	return publishMQTT(ctx, o, o.MQTTTarget, s, &latency, func(stop *completion) error {
+	return publishMQTT(ctx, o, o.MQTTServer, s, &latency, func(stop *completion) error {
 		return c.readDeliveries(max(o.Prefetch/4, 1), func(p []byte) (bool, error) {
 			pub, seq, sent, err := parse(p)
 			if err != nil {

@@ -20,7 +20,7 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 
-	sub, err := dialMQTT(o.Target, id, o.User, o.Password, false)
+	sub, err := dialMQTT(o.Server, id, o.User, o.Password, false)
 	if err != nil {
 		return Result{}, err
 	}
@@ -30,7 +30,7 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	s := newReceivedSet(o.Publishers)
-	res, err := publishMQTT(ctx, o, o.Target, s, nil, func(stop *completion) error {
+	res, err := publishMQTT(ctx, o, o.Server, s, nil, func(stop *completion) error {
 		return sub.readPublishes(func(p []byte) (bool, error) {
 			pub, seq, _, err := parse(p)
 			if err != nil {
@@ -45,7 +45,7 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 
 // clearSession discards a persistent session.
 func clearSession(o Options, id string) error {
-	c, err := dialMQTT(o.Target, id, o.User, o.Password, true)
+	c, err := dialMQTT(o.Server, id, o.User, o.Password, true)
 	if err != nil {
 		return err
 	}

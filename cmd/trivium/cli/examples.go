@@ -16,7 +16,7 @@ var examples = map[string][]string{
 	"cluster isolate":      {"cluster isolate telemetry"},
 	"cluster move":         {"cluster move 1 3 --wait"},
 	"cluster remove":       {"cluster remove 3 --wait"},
-	"cluster set":          {"cluster set node_timeout 15s"},
+	"cluster set":          {"cluster set node_timeout 15s", "cluster set size 1"},
 	"cluster shrink":       {"cluster shrink 3"},
 	"connection close":     {"connection close '10.0.0.7:51234 -> 10.0.0.1:5672' --reason maintenance"},
 	"connection events":    {"connection events sensor-7", "connection events --of-user billing"},

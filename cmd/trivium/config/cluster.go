@@ -154,8 +154,11 @@ func (l *Loaded) Defaulted() (names []string) {
 
 // comparedPrefixes select the settings that each node applies to shared data. If nodes disagree on these settings, then
 // which data is kept or created depends on the node that happens to lead or to receive a request.
-var comparedPrefixes = []string{"backlog.", "retained.", "topics.", "queues.", "mqtt.max_sessions", "mqtt.max_session_expiry",
-	"mqtt.max_user_sessions", "mqtt.max_user_subscriptions", "mqtt.max_tenant_subscriptions", "mqtt.queue_qos0", "cluster.fast_failover"}
+var comparedPrefixes = []string{
+	"topics.", "queues.", "cluster.fast_failover",
+	"mqtt.max_backlog_", "mqtt.max_retained_", "mqtt.max_sessions", "mqtt.max_session_expiry", "mqtt.max_user_sessions",
+	"mqtt.max_user_subscriptions", "mqtt.max_tenant_subscriptions", "mqtt.queue_qos0",
+}
 
 // Compared returns the settings that should be equal on all nodes, by name.
 func (l *Loaded) Compared() map[string]string {

@@ -342,13 +342,13 @@ func TestSizesAndDurationsHaveUnits(t *testing.T) {
 func TestSizeAndDurationValidation(t *testing.T) {
 	l, problems := load(
 		t,
-		"mqtt: {max_keep_alive: 90, max_packet: 65536}\namqp: {heartbeat: 1m, frame_max: 64KiB}\nbacklog: {bytes: 1GiB}\n",
+		"mqtt: {max_keep_alive: 90, max_packet: 65536, max_backlog_bytes: 1GiB}\namqp: {heartbeat: 1m, frame_max: 64KiB}\n",
 		nil,
 		nil,
 	)
 
 	if c := l.Config; len(problems) > 0 || c.MQTT.MaxKeepAlive != 90*time.Second ||
-		c.MQTT.MaxPacket != 1<<16 || c.AMQP.FrameMax != 1<<16 || c.Backlog.Bytes != 1<<30 {
+		c.MQTT.MaxPacket != 1<<16 || c.AMQP.FrameMax != 1<<16 || c.MQTT.MaxBacklogBytes != 1<<30 {
 		t.Errorf("got configuration %+v, problems %v; want the values from the file and no problems", c, problems)
 	}
 
@@ -398,16 +398,16 @@ func TestKubernetesAndRabbitMQUnits(t *testing.T) {
 		"TRIVIUM_MEMORY_LIMIT=2Gi",
 		"TRIVIUM_RETENTION_BUDGET=2GB",
 		"TRIVIUM_DISK_LOW=1.5GiB",
-		"TRIVIUM_BACKLOG_AGE=7d",
+		"TRIVIUM_MQTT_MAX_BACKLOG_AGE=7d",
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{
-		"memory.limit":     "2GiB",
-		"retention.budget": "1953125KiB",
-		"disk.low":         "1536MiB",
-		"backlog.age":      "168h0m0s",
+		"memory.limit":         "2GiB",
+		"retention.budget":     "1953125KiB",
+		"disk.low":             "1536MiB",
+		"mqtt.max_backlog_age": "168h0m0s",
 	} {
 		if got := format(l.byName[name].field); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)

@@ -21,7 +21,7 @@ var foreignVariables = map[string]string{
 	"RABBITMQ_NODE_PORT":                "amqp.listen",
 	"RABBITMQ_MNESIA_BASE":              "node.data",
 	"RABBITMQ_MNESIA_DIR":               "node.data",
-	"RABBITMQ_SSL_CACERTFILE":           "tls.client_ca",
+	"RABBITMQ_SSL_CACERTFILE":           "client_ca.file",
 	"RABBITMQ_SSL_CERTFILE":             "tls.cert",
 	"RABBITMQ_SSL_KEYFILE":              "tls.key",
 	"RABBITMQ_VM_MEMORY_HIGH_WATERMARK": "memory.limit",

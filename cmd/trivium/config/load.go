@@ -214,7 +214,7 @@ func (l *Loaded) loadFile(path string, p *problems) {
 	}
 }
 
-// addSection declares the settings of a section that the file names, such as ca.devices.
+// addSection declares the settings of a section that the file names, such as client_ca.devices.
 func (l *Loaded) addSection(section string, fields reflect.Value) {
 	for _, s := range sectionSettings(section, fields) {
 		s.Env = strings.NewReplacer(".", "_", "-", "_").Replace(s.Env)

@@ -23,28 +23,15 @@ type Retention struct {
 	Budget Bytes `key:"budget" default:"0" about:"total disk space for acknowledged messages that queues keep for replay by default; 0 = 1/5 of the volume, at most 50GiB, or unlimited with tiered storage"`
 }
 
-// Retained limits the MQTT retained messages of each tenant.
-type Retained struct {
-	Messages int   `key:"messages" default:"2000000" min:"1" about:"maximum number of MQTT retained messages per tenant"`
-	Bytes    Bytes `key:"bytes" default:"1GiB" min:"1" about:"maximum size of MQTT retained messages per tenant, including topic names"`
-}
-
-// Backlog limits the messages queued for a persistent MQTT session.
-type Backlog struct {
-	Bytes    Bytes         `key:"bytes" default:"256MiB" min:"1" about:"maximum size of messages queued for an MQTT session; above it the oldest are dropped"`
-	Messages int           `key:"messages" default:"0" min:"0" about:"maximum number of messages queued for an MQTT session; above it the oldest are dropped; 0 = no limit"`
-	Age      time.Duration `key:"age" default:"168h" min:"1s" about:"maximum age of messages queued for an MQTT session"`
-}
-
 // Limits returns the limits for the broker.
 func (c *Config) Limits() broker.Limits {
 	return broker.Limits{
 		Topology: topology.Limits{Routes: c.Topics.MaxRoutes},
-		Retained: retained.Limits{Messages: c.Retained.Messages, Bytes: int64(c.Retained.Bytes)},
+		Retained: retained.Limits{Messages: c.MQTT.MaxRetainedMessages, Bytes: int64(c.MQTT.MaxRetainedBytes)},
 		Sessions: session.Limits{
-			BacklogBytes:        int64(c.Backlog.Bytes),
-			BacklogMessages:     int64(c.Backlog.Messages),
-			BacklogAge:          c.Backlog.Age,
+			BacklogBytes:        int64(c.MQTT.MaxBacklogBytes),
+			BacklogMessages:     int64(c.MQTT.MaxBacklogMessages),
+			BacklogAge:          c.MQTT.MaxBacklogAge,
 			SystemInterval:      c.MQTT.SysInterval,
 			Sessions:            c.MQTT.MaxSessions,
 			Takeovers:           c.MQTT.MaxTakeovers,

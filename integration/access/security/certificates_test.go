@@ -46,7 +46,7 @@ func startPKI(t *testing.T, config string) *pki {
 	var audit string
 	audit, p.audit = auditFile(t)
 	p.Broker, p.at = harness.StartSecure(t, p.local, "--tls-client-auth", "request", "--audit-output", audit,
-		"--tls-client-crl", p.local.Revoke(),
+		"--client-ca-name", "users", "--client-ca-crl", p.local.Revoke(),
 		"--config", writeFile(t, filepath.Join(t.TempDir(), "trivium.yaml"), []byte(config)))
 	g := guest(p.Addresses)
 
@@ -66,7 +66,7 @@ func writeFile(t *testing.T, path string, content []byte) string {
 }
 
 func caSection(name, file, more string) string {
-	return fmt.Sprintf("ca.%s: {file: %s, tenants: [fleet], roles: [device], tags: [management], %s}\n", name, file, more)
+	return fmt.Sprintf("client_ca.%s: {file: %s, tenants: [fleet], roles: [device], tags: [management], %s}\n", name, file, more)
 }
 
 func issue(a *harness.Authority, name string) tls.Certificate {
@@ -222,7 +222,7 @@ func TestCertificateGetsOnlyWhatItsCAMayGrant(t *testing.T) {
 	root, units, bare := harness.NewAuthority(t), harness.NewAuthority(t), harness.NewAuthority(t)
 	inner := root.Intermediate("inner")
 	p := startPKI(t, caSection("outer", root.CA, "")+caSection("inner", inner.CA, "local_users: [an*]")+
-		caSection("units", units.CA, "roles_from_ou: true")+"ca: {file: "+bare.CA+"}")
+		caSection("units", units.CA, "roles_from_ou: true")+"client_ca.ca: {file: "+bare.CA+"}")
 
 	d1 := p.client(issue(root, "d1"))
 	p.connectAll(d1)
@@ -282,7 +282,7 @@ func TestTenantPrefixInACertificateReachesNoOtherLocalUser(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	ca := harness.NewAuthority(t)
-	p := startPKI(t, "ca: {file: "+ca.CA+", local_users: [fleet*]}")
+	p := startPKI(t, "client_ca.ca: {file: "+ca.CA+", local_users: [fleet*]}")
 
 	addUser(t, guest(p.Addresses), "fleet-1", "", "fleet")
 	if _, err := p.mqtt(p.client(issue(ca, "fleet:fleet-1"))); err != nil {

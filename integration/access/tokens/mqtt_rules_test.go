@@ -20,8 +20,8 @@ func TestMQTTRulesHoldForTokensAndCertificates(t *testing.T) {
 	t.Parallel()
 	p, ca := oidctest.Start(t), harness.NewAuthority(t)
 	b, secure := harness.StartSecure(t, ca, append(issuerArgs(p.URL), "--oidc-role-claims", "roles",
-		"--tls-client-ca=", "--mqtt-client-auth", "require", "--ca-file", ca.CA,
-		"--ca-tenants", "/", "--ca-roles", "operator")...)
+		"--mqtt-client-auth", "require", "--client-ca-file", ca.CA,
+		"--client-ca-tenants", "/", "--client-ca-roles", "operator")...)
 
 	put(t, b.Addresses, "roles/operator", `{"permissions":[{"vhost":"/","configure":"","write":"","read":"","mqtt":[
 		{"effect":"allow","access":"readwrite","filter":"dev/{username}/#"},{"effect":"deny","access":"readwrite","filter":"dev/+/key"}]}]}`)

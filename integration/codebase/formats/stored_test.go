@@ -123,7 +123,7 @@ func startNode(t *testing.T, binary, dir string) *harness.Broker {
 	peers := ports.Address(t)
 	args := []string{
 		"--data", dir, "--cluster", peers, "--cluster-data-groups", "2", "--auth-http-tenants", "/",
-		"--backlog-age", century, "--kafka-transactional-id-expiry", century,
+		"--mqtt-max-backlog-age", century, "--kafka-transactional-id-expiry", century,
 	}
 
 	for _, kind := range []string{"user", "vhost", "resource", "topic"} {

@@ -219,7 +219,7 @@ func TestQoS0DoesNotWaitForTheCommitsOfOthers(t *testing.T) {
 	stored := func() float64 {
 		page := httptest.NewRecorder()
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
-		sum, _ := harness.SumSeries(page.Body.String(), "trivium_inbox_stored_total")
+		sum, _ := harness.SumSeries(page.Body.String(), "trivium_mqtt_session_stored_total")
 		return sum
 	}
 

@@ -132,7 +132,7 @@ func TestMixedBenchmarkIgnoresTheDefaultTenant(t *testing.T) {
 	t.Parallel()
 	node := harness.Start(t, "--mqtt-default-tenant", "iot")
 
-	args := []string{"bench", "mixed", "--target", node.AMQP, "--mqtt-target", node.MQTT, "--messages", "10"}
+	args := []string{"bench", "mixed", "--server", node.AMQP, "--mqtt-server", node.MQTT, "--messages", "10"}
 	harness.ExpectOutput(t, 0, args, "10 received")
 }
 

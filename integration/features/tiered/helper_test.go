@@ -190,7 +190,7 @@ func replayAMQP(t testing.TB, at harness.Addresses, stream string, n int) {
 // metric returns the sum of the series of a metric of tiered storage.
 func metric(t testing.TB, at harness.Addresses, name string) float64 {
 	t.Helper()
-	return at.MetricOrZero(t, "trivium_tier_"+name)
+	return at.MetricOrZero(t, "trivium_tiered_storage_"+name)
 }
 
 // awaitEvicted waits until a node has at least the given MiB in the store, and no local segment.

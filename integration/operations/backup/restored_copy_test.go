@@ -133,7 +133,7 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 	var from string
 	var flags []string
 	for age := 2 * time.Second; from == ""; age *= 2 {
-		flags = []string{"--backlog-age", age.String(), "--mqtt-max-session-expiry", age.String()}
+		flags = []string{"--mqtt-max-backlog-age", age.String(), "--mqtt-max-session-expiry", age.String()}
 		start := time.Now()
 		if dir := backUpBeforeExpiry(t, age, flags); time.Since(start) < age {
 			from = dir

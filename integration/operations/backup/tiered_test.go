@@ -16,8 +16,8 @@ func tiered(s3 *s3server.Server) []string {
 }
 
 var (
-	hasRemoteBytes = regexp.MustCompile(`(?m)^trivium_tier_remote_bytes\S* [1-9]`)
-	hasLocalBytes  = regexp.MustCompile(`(?m)^trivium_tier_local_bytes\S* [1-9]`)
+	hasRemoteBytes = regexp.MustCompile(`(?m)^trivium_tiered_storage_remote_bytes\S* [1-9]`)
+	hasLocalBytes  = regexp.MustCompile(`(?m)^trivium_tiered_storage_local_bytes\S* [1-9]`)
 )
 
 // awaitEvicted waits until a node's segments are only in the bucket.

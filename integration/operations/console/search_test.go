@@ -157,7 +157,7 @@ func TestSearchByTopicIgnoresForgedKeys(t *testing.T) {
 	} {
 		var found []struct{ Payload string }
 		out := harness.ExpectOutput(t, 0, []string{
-			"queue", "search", name, "--topic", filter, "-o", "json", "--url", "http://" + shared.HTTP,
+			"queue", "search", name, "--mqtt-topic", filter, "-o", "json", "--url", "http://" + shared.HTTP,
 		})
 		harness.Must(t, json.Unmarshal([]byte(out), &found))
 

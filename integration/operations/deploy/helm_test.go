@@ -59,7 +59,7 @@ serviceMonitor: {enabled: true, existingSecret: own}
 tls: {existingSecret: server}
 extraVolumes: [{name: clients, secret: {secretName: own}}]
 extraVolumeMounts: [{name: clients, mountPath: /etc/trivium/clients}]
-config: {tls: {client_auth: require, client_ca: /etc/trivium/clients/ca.pem}}`,
+config: {tls: {client_auth: require}, client_ca: {file: /etc/trivium/clients/ca.pem}}`,
 			"amqp amqps http https kafka kafka-tls mqtt mqtts", []string{"zone-3", "definitions.json"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

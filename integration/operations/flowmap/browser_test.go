@@ -88,7 +88,7 @@ func TestBrowserTimes(t *testing.T) {
 
 	cpu := b.CPU()
 	harness.ExpectOutput(t, 0, []string{
-		"topic", "search", "history", "--topic", "dev/7/state", "--limit", "0", "--url", "http://" + b.HTTP,
+		"topic", "search", "history", "--mqtt-topic", "dev/7/state", "--limit", "0", "--url", "http://" + b.HTTP,
 	})
 	t.Logf("a search scans %.0f records per CPU second", readings/(b.CPU()-cpu).Seconds())
 }

@@ -59,7 +59,7 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	harness.NeedProgram(t, "prometheus")
 	ca := harness.NewAuthority(t)
 
-	args := append(s3server.Start(t).Args(), "--tiered-storage-enabled", "--tls-client-crl", ca.Revoke())
+	args := append(s3server.Start(t).Args(), "--tiered-storage-enabled", "--client-ca-crl", ca.Revoke())
 	b, _ := harness.StartSecure(t, ca, args...)
 	harness.ExpectOutput(t, 0, []string{
 		"user", "add", "prometheus", "secret", "--tags", "monitoring", "--url", "http://" + b.HTTP,

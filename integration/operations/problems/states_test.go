@@ -648,7 +648,7 @@ func testOverdueRevocationList(t *testing.T) {
 		kind:     "failing",
 		severity: "error",
 		text:     "was due",
-		args: []string{"--tls-client-crl",
+		args: []string{"--client-ca-crl",
 			file},
 		cause: dueIn(2 * time.Second),
 		cure:  dueIn(time.Hour),
@@ -669,7 +669,7 @@ func testFailingKeyRefresh(t *testing.T) {
 
 // testOrdinaryTroubles gives one node the troubles that every fleet has, for longer than work takes to count as stuck.
 func testOrdinaryTroubles(t *testing.T) {
-	p := patient{harness.Start(t, "--backlog-age", "2s"), t}
+	p := patient{harness.Start(t, "--mqtt-max-backlog-age", "2s"), t}
 	consume := func(queue string, prefetch int) {
 		ch := p.channel()
 		harness.Must(t, ch.Qos(prefetch, 0, false))

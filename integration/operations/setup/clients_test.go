@@ -83,7 +83,7 @@ func TestClosedBrokerNeedsBothACertificateAndAPassword(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	password := filepath.Join(t.TempDir(), "password")
 	harness.Must(t, os.WriteFile(password, []byte("secret"), 0o600))
-	b, secure := harness.StartSecure(t, ca, "--mqtt-client-auth", "require", "--ca-file", ca.CA, "--tls-client-ca=")
+	b, secure := harness.StartSecure(t, ca, "--mqtt-client-auth", "require", "--client-ca-file", ca.CA)
 	trivium(t, b, "migrate mosquitto --no-acl", "access.anonymous: false", "admin.user", "admin.password_file")
 
 	b.Stop()

@@ -38,13 +38,13 @@ func TestQoS0ReachesIdleSessionsWithoutBeingStored(t *testing.T) {
 
 	// A new leader stores messages until it knows which sessions are connected.
 	wait.For(t, "20 messages in a row that are not stored", func() bool {
-		before := b.Metric(t, "trivium_inbox_stored_total")
+		before := b.Metric(t, "trivium_mqtt_session_stored_total")
 		for _, payload := range series(0, 20) {
 			pub.Send(packet(pub.Version, 0, 0, "s/a", payload))
 			old.wantPayloads(payload)
 			current.wantPayloads(payload, payload)
 		}
-		return b.Metric(t, "trivium_inbox_stored_total") == before
+		return b.Metric(t, "trivium_mqtt_session_stored_total") == before
 	})
 
 	// Messages from memory and from the log alternate.

@@ -50,7 +50,7 @@ func TestRetryKeepsANewerRetainedMessageAndIsNotDeliveredAgain(t *testing.T) {
 
 // The queue has the ID from the first attempt, but the retained store does not.
 func TestRetrySetsTheRetainedMessageThatItsFirstAttemptDidNot(t *testing.T) {
-	b := harness.Start(t, "--retained-messages=1")
+	b := harness.Start(t, "--mqtt-max-retained-messages=1")
 	_, ch := b.DialAMQP(t)
 
 	harness.Declare(t, ch, "state")

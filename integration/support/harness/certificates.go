@@ -146,13 +146,14 @@ func (a *Authority) Trust(names ...string) *tls.Config {
 type Secure struct{ AMQP, MQTT, Kafka, HTTP, WS, WSS string }
 
 // StartSecure is like Start but also enables the TLS and WebSocket listeners, with a
-// certificate from a.
+// certificate from a. If args ask for client certificates and name no CA, those of a log in as local users.
 func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 	t.Helper()
 	at, flags := reserveSecure(t)
 	line := strings.Join(args, " ")
-	if strings.Contains(line, "-client-auth") || strings.Contains(line, "-client-crl") { // a CA without a use gets a warning
-		flags = append(flags, "--tls-client-ca", a.CA)
+	usesCA := strings.Contains(line, "-client-auth") || strings.Contains(line, "--client-ca-crl") // a CA without a use gets a warning
+	if usesCA && !strings.Contains(line, "--client-ca-file") {
+		flags = append(flags, "--client-ca-file", a.CA, "--client-ca-local-users", "*")
 	}
 	cert, key := a.Server("first")
 	return Start(t, append(append(flags, "--tls-cert", cert, "--tls-key", key), args...)...), at

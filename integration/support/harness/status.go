@@ -112,7 +112,7 @@ func (n *Node) Undrain() error {
 
 // LeadGroup makes the node the leader of a group. It stays a data group's preferred leader.
 func (n *Node) LeadGroup(group uint32) error {
-	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/groups/%d/leader", group),
+	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/data-groups/%d/leader", group),
 		fmt.Sprintf(`{"node": "%d"}`, n.ID), nil)
 }
 

@@ -77,13 +77,13 @@ func (t target) command(tb testing.TB, scenario string, args ...string) *exec.Cm
 	argv := []string{"bench", scenario, "--pid", strconv.Itoa(t.PID())}
 	switch protocol, _, _ := strings.Cut(scenario, "-"); protocol {
 	case "amqp", "amqp10":
-		argv = append(argv, "--target", t.AMQP)
+		argv = append(argv, "--server", t.AMQP)
 	case "kafka":
-		argv = append(argv, "--target", t.Kafka)
+		argv = append(argv, "--server", t.Kafka)
 	case "mqtt":
-		argv = append(append(argv, "--target", t.MQTT), t.login...)
+		argv = append(append(argv, "--server", t.MQTT), t.login...)
 	default:
-		argv = append(argv, "--target", t.AMQP, "--mqtt-target", t.MQTT)
+		argv = append(argv, "--server", t.AMQP, "--mqtt-server", t.MQTT)
 	}
 
 	cmd := exec.CommandContext(tb.Context(), harness.Binary(tb), append(argv, args...)...)
@@ -93,7 +93,7 @@ func (t target) command(tb testing.TB, scenario string, args ...string) *exec.Cm
 
 // tryRun runs a scenario and returns its result.
 func (t target) tryRun(tb testing.TB, scenario string, args ...string) (r bench.Result, err error) {
-	out, err := t.command(tb, scenario, append([]string{"--json"}, args...)...).Output()
+	out, err := t.command(tb, scenario, append([]string{"-o", "json"}, args...)...).Output()
 	if err != nil {
 		return r, fmt.Errorf("%s %q at %s: %w: %s", scenario, args, t.name, err, out)
 	}

@@ -194,11 +194,11 @@ func (ix *indexer) checkLimits(puts []kernel.KV) error {
 		old, exists := x.Size(name)
 		if !exists && x.Len() >= limits.Messages {
 			return kernel.Errorf(kernel.CodeLimit, "topic", name,
-				"too many retained messages in the tenant (limit %d, retained.messages)", limits.Messages)
+				"too many retained messages in the tenant (limit %d, mqtt.max_retained_messages)", limits.Messages)
 		}
 		if more := int64(len(name) + len(message) - old); more > 0 && x.Bytes()+more > limits.Bytes {
 			return kernel.Errorf(kernel.CodeLimit, "topic", name,
-				"retained messages in the tenant are too large (limit %d bytes, retained.bytes)", limits.Bytes)
+				"retained messages in the tenant are too large (limit %d bytes, mqtt.max_retained_bytes)", limits.Bytes)
 		}
 	}
 	return nil

@@ -82,7 +82,7 @@ var (
 	})
 
 	MoveLeader = declare[MoveLeaderRequest, NoContent](sectionCluster, Declaration{
-		Route:   "PUT /api/cluster/groups/{group}/leader",
+		Route:   "PUT /api/cluster/data-groups/{group}/leader",
 		Summary: "Move the leader of a data group",
 		Role:    RoleNodeAdministrator,
 		Audit:   AuditChange,
@@ -90,7 +90,7 @@ var (
 	})
 
 	RecoverGroup = declare[RecoverGroupRequest, *GroupRecovery](sectionCluster, Declaration{
-		Route:   "POST /api/cluster/groups/{group}/recover",
+		Route:   "POST /api/cluster/data-groups/{group}/force-quorum",
 		Summary: "Recover a data group that has lost its quorum",
 		Role:    RoleNodeAdministrator,
 		Audit:   AuditChange,

@@ -237,6 +237,6 @@ type LogConsumer struct {
 	User       string          `json:"user,omitempty"`
 	Prefetch   int             `json:"prefetch_count,omitempty"`
 	Unacked    *int            `json:"messages_unacknowledged,omitempty"` // absent for consumers that only track offsets
-	Standby    bool            `json:"standby,omitempty"`                 // another consumer is the single active consumer
+	Waiting    bool            `json:"waiting,omitempty"`                 // another consumer is the single active consumer
 	Partitions []int32         `json:"partitions,omitempty"`              // assigned by a Kafka consumer group
 }

@@ -57,7 +57,7 @@ func fewNodes(status *kernel.ClusterStatus, seeds []string, intended int) []Prob
 	// A promoted standby has no seeds. It cannot use `cluster shrink 1`, which keeps only the node with the ID 1.
 	if members == 1 && len(missing) == 0 {
 		p.Advice = "Add nodes that have this node's address in cluster.join. " +
-			`If one node is intended, send {"size": 1} to PUT /api/cluster/intended-size.`
+			"If one node is intended, run `trivium cluster set size 1`."
 		return []Problem{p}
 	}
 

@@ -342,7 +342,7 @@ type mqttTarget struct {
 	mandatory bool // a message without subscribers is not stored anywhere else
 }
 
-func openMQTTTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
+func openMQTTServer(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &mqttTarget{mandatory: spec.Consumes()}
 	t.stallWatch.traffic = &t.mqttConn.traffic
 	connect := &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true, KeepAlive: longKeepAliveSeconds}

@@ -68,7 +68,7 @@ func (Dialer) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) (sh
 	defer cancel()
 	switch spec.Target.Protocol {
 	case shovel.MQTT:
-		return openMQTT(ctx, spec, u, openMQTTTarget, openMQTT3Target)
+		return openMQTT(ctx, spec, u, openMQTTServer, openMQTT3Target)
 	case shovel.Kafka:
 		return openKafkaTarget(ctx, spec, u)
 	case shovel.HTTP:

@@ -14,13 +14,13 @@ import (
 func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 2})
 	first := a.Cluster.Nodes[0]
-	odd := a.Cluster.Add("--cluster-data-groups", "8", "--cluster-heartbeat", "3s", "--backlog-age", "1h")
+	odd := a.Cluster.Add("--cluster-data-groups", "8", "--cluster-heartbeat", "3s", "--mqtt-max-backlog-age", "1h")
 	a.WaitHealthy()
 	a.Must(odd.LeadGroup(harness.CatalogGroup), "move the catalog to the new node")
 	for _, text := range []string{
 		"cluster.data_groups is configured as 8, which is ignored: the cluster has 0",
 		"cluster.heartbeat is configured as 3s, which is ignored: the cluster has 500ms",
-		"backlog.age is 1h",
+		"mqtt.max_backlog_age is 1h",
 	} {
 		clustertest.WantCommand(t, first, "cluster status", 0, "settings mismatch on node 3: "+text)
 		wait.Contains(wait.Within(t, clustertest.RecoveryTimeout), "node 3 logs: "+text, text, func() string { return odd.Output() })

@@ -54,7 +54,7 @@ func smallCluster() harness.ClusterConfig {
 	return harness.ClusterConfig{
 		Nodes:      3,
 		DataGroups: 1,
-		Args:       []string{"--storage-flush-size", "2MiB", "--backlog-bytes", "1MiB", "--disk-low", "48MiB"},
+		Args:       []string{"--storage-flush-size", "2MiB", "--mqtt-max-backlog-bytes", "1MiB", "--disk-low", "48MiB"},
 	}
 }
 

@@ -447,7 +447,7 @@ func TestDrillOnlyReadsTheBucketAndPromoteNamesMissingObjects(t *testing.T) {
 	wait.Contains(
 		s.patient,
 		"the standby's metrics",
-		`trivium_tier_local_bytes{data_group="1"} 0`,
+		`trivium_tiered_storage_local_bytes{data_group="1"} 0`,
 		func() string { return s.standby.Metrics(t) },
 	)
 

@@ -13,13 +13,13 @@ import (
 )
 
 var (
-	descStored = prometheus.NewDesc("trivium_inbox_stored_total",
+	descStored = prometheus.NewDesc("trivium_mqtt_session_stored_total",
 		"Messages stored for persistent MQTT sessions, once for each data group.", nil, nil)
-	descSkipped = prometheus.NewDesc("trivium_inbox_skipped_total",
+	descSkipped = prometheus.NewDesc("trivium_mqtt_session_skipped_total",
 		"Messages that reached a data group in which no persistent MQTT session wanted them.", nil, nil)
-	descDelivered = prometheus.NewDesc("trivium_inbox_delivered_total",
+	descDelivered = prometheus.NewDesc("trivium_mqtt_session_delivered_total",
 		"Deliveries to the private subscriptions of persistent MQTT sessions.", nil, nil)
-	descBacklog = prometheus.NewDesc("trivium_inbox_backlog_bytes",
+	descBacklog = prometheus.NewDesc("trivium_mqtt_session_backlog_bytes",
 		"Size of the backlogs of persistent MQTT sessions, once for each filter.", nil, nil)
 )
 

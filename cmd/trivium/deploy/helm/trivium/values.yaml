@@ -152,7 +152,7 @@ securityContext:
 
 podAnnotations: {}
 extraEnv: []
-# For files that config names, such as tls.client_ca.
+# For files that config names, such as client_ca.file.
 extraVolumes: []
 extraVolumeMounts: []
 nodeSelector: {}

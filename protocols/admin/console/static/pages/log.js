@@ -121,7 +121,7 @@ function ConsumerRow({ consumer: c }) {
     c.peer_host,
     c.prefetch_count && `prefetch ${count(c.prefetch_count)}`,
     c.partitions && `partition ${c.partitions.join(", ")}`,
-    c.standby && "standby",
+    c.waiting && "waiting",
   ];
   return html`
     <tr class="consumer">

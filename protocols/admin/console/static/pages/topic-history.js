@@ -187,7 +187,7 @@ export async function downloadHistory(source, range, extension, signal) {
       size += lines.at(-1).text.length;
     }
     if (size > downloaded.bytes)
-      throw new Error("The range exceeds 256 MiB. Choose a shorter one, or use trivium topic search --topic.");
+      throw new Error("The range exceeds 256 MiB. Choose a shorter one, or use trivium topic search --mqtt-topic.");
   }
 
   const name = `${source.topic.replace(/[^\w.-]+/g, "-")}.${extension}`;

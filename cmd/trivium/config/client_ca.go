@@ -12,41 +12,43 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// CA configures a certificate authority of clients. For more CAs, the configuration file may have sections named
-// ca.NAME.
-type CA struct {
+// ClientCA configures a certificate authority of clients. For more CAs, the configuration file may have sections
+// named client_ca.NAME.
+type ClientCA struct {
 	File string   `key:"file" about:"PEM ''file'' with the root or intermediate certificates of a CA whose clients may log in"`
 	Name string   `key:"name" default:"ca" about:"''name'' of this CA in identities, which are ext:name:user"`
-	CRL  []string `key:"crl" about:"''files'' with revocation lists, PEM or DER, signed by certificates in ca.file"`
+	CRL  []string `key:"crl" about:"''files'' with revocation lists, PEM or DER, signed by certificates in client_ca.file"`
 
 	Tenants     []string `key:"tenants" about:"''tenants'' in which the roles apply; * matches any text; MQTT and Kafka clients use the first without a *"`
 	Roles       []string `key:"roles" about:"''roles'' of every certificate of this CA"`
-	RolesFromOU bool     `key:"roles_from_ou" default:"false" about:"give a certificate only those of ca.roles that its organizational units name; * in ca.roles then matches any text"`
+	RolesFromOU bool     `key:"roles_from_ou" default:"false" about:"give a certificate only those of client_ca.roles that its organizational units name; * in client_ca.roles then matches any text"`
 	Tags        []string `key:"tags" about:"user ''tags'' that the roles may confer; * matches any text"`
 	LocalUsers  []string `key:"local_users" about:"certificate ''names'' that log in as the local user of that name instead, with all its permissions and tags; * matches any text"`
 }
 
-const caSection = "ca"
+const caSection = "client_ca"
 
-// namedCA is a section ca.NAME.
+// namedCA is a section client_ca.NAME.
 type namedCA struct {
 	section string
-	*CA
+	*ClientCA
 }
 
-// addCA declares the settings of a section if its name is ca.NAME.
+// addCA declares the settings of a section if its name is client_ca.NAME.
 func (l *Loaded) addCA(section string) {
 	name, ok := strings.CutPrefix(section, caSection+".")
 	if !ok || auth.CheckAuthenticatorName(name) != nil {
 		return
 	}
-	ca := namedCA{section, new(CA)}
-	l.addSection(section, reflect.ValueOf(ca.CA).Elem())
+	ca := namedCA{section, new(ClientCA)}
+	l.addSection(section, reflect.ValueOf(ca.ClientCA).Elem())
 	ca.Name = name
 	l.Config.namedCAs = append(l.Config.namedCAs, ca)
 }
 
-func (c *Config) caSections() []namedCA { return append([]namedCA{{caSection, &c.CA}}, c.namedCAs...) }
+func (c *Config) caSections() []namedCA {
+	return append([]namedCA{{caSection, &c.ClientCA}}, c.namedCAs...)
+}
 
 // ClientCAs returns the certificate authorities of clients.
 func (c *Config) ClientCAs() clientca.Config {
@@ -56,14 +58,6 @@ func (c *Config) ClientCAs() clientca.Config {
 		Name: func(cert *x509.Certificate) string {
 			return listener.PeerName(cert, field)
 		},
-	}
-	if c.TLS.ClientCA != "" {
-		cfg.Authorities = []clientca.Authority{{
-			Name:       "tls.client_ca",
-			File:       c.TLS.ClientCA,
-			CRLs:       c.TLS.ClientCRL,
-			LocalUsers: []string{"*"},
-		}}
 	}
 
 	for _, n := range c.caSections() {
@@ -83,13 +77,10 @@ func (c *Config) ClientCAs() clientca.Config {
 
 // checkCAs requires complete sections and loadable files.
 func (c *Config) checkCAs(p *problems) {
-	if c.TLS.ClientCA == "" && len(c.TLS.ClientCRL) > 0 {
-		p.add("tls.client_crl", "needs tls.client_ca")
-	}
-	setting := "tls.client_ca" // the setting under which problems with the files are reported
+	var setting string // the setting under which problems with the files are reported
 	for _, n := range slices.Backward(c.caSections()) {
 		n.check(p)
-		if n.File != "" && c.TLS.ClientCA == "" {
+		if n.File != "" {
 			setting = n.section + ".file"
 		}
 	}
