@@ -118,7 +118,7 @@ func missingSpace(rep *Replica) int64 {
 	switch {
 	case rep.cfg.Bucket != nil && rep.cfg.Bucket.Settings().Enabled: // uploads free the disk instead
 		return 0
-	case rep.disk.low.Load() && rep.onlyLeader():
+	case rep.disk.low.Load() && rep.alone():
 		return rep.disk.alarmEnd() - rep.disk.freeBytes.Load()
 	case rep.cfg.QuorumMissing != nil:
 		return rep.cfg.QuorumMissing()

@@ -28,7 +28,7 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 		Logger:      rep.cfg.Logger,
 		Tasks:       &rep.tasks,
 		Now:         rep.clock.mono,
-		Alone:       rep.alone,
+		OnlyCopy:    rep.onlyCopy,
 		Sending:     rep.sent.Any,
 		CheckDisk: func() {
 			rep.shrinkLog()

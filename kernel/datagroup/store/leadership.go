@@ -41,7 +41,7 @@ func (rep *Replica) onLeadership(l raftgroup.Leadership) {
 	rep.leadership.mu.Lock()
 	defer rep.leadership.mu.Unlock()
 	rep.leadership.present = l
-	if l.Leader && !rep.FullyReplicated() && !rep.onlyLeader() {
+	if l.Leader && !rep.FullyReplicated() && !rep.alone() {
 		rep.drivers.spawn(func() {
 			if !rep.transferToComplete() {
 				rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).
@@ -76,7 +76,7 @@ func (rep *Replica) transferIfStuck(lacking time.Duration) {
 // random, because it may have the same problem. A leader that already serves keeps its leadership.
 func (rep *Replica) transferIfNotReady() {
 	rg := rep.raft.Load()
-	if rg == nil || rep.leading.Load() == 0 || rep.Ready() == nil || rep.onlyLeader() {
+	if rg == nil || rep.leading.Load() == 0 || rep.Ready() == nil || rep.alone() {
 		return
 	}
 
@@ -172,18 +172,18 @@ func (rep *Replica) transferCandidates(ctx context.Context) []string {
 	return nil
 }
 
-// alone reports whether this is the only replica.
-func (rep *Replica) alone() bool {
+// onlyCopy reports whether the group has no other replica, not even on a standby.
+func (rep *Replica) onlyCopy() bool {
 	if rg := rep.raft.Load(); rg != nil {
 		return rg.OnlyCopy()
 	}
 	return rep.sole || rep.volatile
 }
 
-// onlyLeader reports whether no other replica can lead. Unlike alone, it disregards a standby.
-func (rep *Replica) onlyLeader() bool {
+// alone reports whether no other replica can lead. Unlike onlyCopy, it disregards a standby.
+func (rep *Replica) alone() bool {
 	rg := rep.raft.Load()
-	return rep.alone() || (rg != nil && rg.Alone())
+	return rep.onlyCopy() || (rg != nil && rg.Alone())
 }
 
 // isLearner reports whether this replica is a member without a vote.
@@ -200,7 +200,7 @@ func (rep *Replica) isLearner() bool {
 
 // checkMembership runs every second, because replicas are added and removed.
 func (rep *Replica) checkMembership() {
-	alone, lacking := rep.onlyLeader(), rep.fetcher.Lacking()
+	alone, lacking := rep.alone(), rep.fetcher.Lacking()
 	if !rep.FullyReplicated() {
 		rep.fetcher.Notify()
 	}

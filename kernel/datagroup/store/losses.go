@@ -265,7 +265,7 @@ func (l *Losses) needsNoOperator(d *repair.Damage, f *finding) bool {
 	}
 
 	readFailed := slices.ContainsFunc(f.losses, func(loss log.Loss) bool { return loss.ReadFailed })
-	return l.rep.limits.DiscardCorrupt && l.rep.onlyLeader() && d.Corrupt() && !readFailed
+	return l.rep.limits.DiscardCorrupt && l.rep.alone() && d.Corrupt() && !readFailed
 }
 
 // checkPreapproved makes the fetcher check the segments whose loss a restore or a recovery has accepted, and forgets
@@ -324,7 +324,7 @@ func (l *Losses) confirm(ctx context.Context, reported *finding) (finding, error
 	switch {
 	case err != nil:
 		return refuse(kernel.CodeUnavailable, "%v", err)
-	case remote && f.segmentMissing && !rep.onlyLeader():
+	case remote && f.segmentMissing && !rep.alone():
 		return refuse(kernel.CodePrecondition, "the leader has never had this segment; move the leadership to an older replica")
 	case !remote && l.count(&f) > l.count(reported):
 		l.local.Store(nil)

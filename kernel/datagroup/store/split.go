@@ -58,7 +58,7 @@ func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) err
 // lacks segments creates its part of that group only after it has fetched them.
 func (rep *Replica) majorityIsComplete(ctx context.Context) bool {
 	status, ok := rep.cfg.Raft.Source.(ReplicaStatus)
-	if !ok || rep.alone() {
+	if !ok || rep.onlyCopy() {
 		return true
 	}
 

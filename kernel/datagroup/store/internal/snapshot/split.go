@@ -50,7 +50,7 @@ func (w *Writer) splitAwaitsSegments() bool {
 	if lacksFile {
 		w.Fetcher.Prioritize()
 	}
-	return lacksFile && !w.Alone()
+	return lacksFile && !w.OnlyCopy()
 }
 
 // writeSplit creates the new group's replica and then removes the keys that it takes. The group's own
