@@ -1,6 +1,0 @@
-//go:build !invariants && !faults && !race
-
-package invariants
-
-// Enabled reports whether this build checks invariants.
-const Enabled = false

@@ -1,5 +1,0 @@
-//go:build !faults
-
-package vfs
-
-func injected(fs FS) FS { return fs }
