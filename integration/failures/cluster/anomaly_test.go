@@ -80,7 +80,7 @@ func TestLastReplicaStanding(t *testing.T) {
 
 			leader.Kill()
 			a.Must(a.Cluster.RunAll(others...), "start the followers")
-			a.Load.WaitProgress(clustertest.RecoveryTimeout)
+			a.Load.WaitProgress(clustertest.RecoveryBound)
 			a.Must(leader.Run(), "start the leader")
 		},
 	})

@@ -41,7 +41,7 @@ const bulkRecords = 20
 // TestDisks injects each disk and clock fault once, and resets connections.
 func TestDisks(t *testing.T) {
 	clustertest.RequireNemeses(t)
-	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true, Args: smallFlushes}, 3)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, ClockSteps: true, LoseUnsynced: true, Args: smallFlushes}, 3)
 	for _, n := range slices.Concat(clustertest.DiskFaults, clustertest.UnnoticedFaults) {
 		a.Inject(n)
 	}
@@ -85,6 +85,7 @@ func TestChaos(t *testing.T) {
 				Nodes:        3,
 				Network:      true,
 				Faults:       true,
+				ClockSteps:   true,
 				LoseUnsynced: (s+round)%2 == 1,
 				Args:         smallFlushes,
 			}, s+round)

@@ -21,7 +21,7 @@ func TestClockJumps(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	a := &clustertest.Fixture{
 		T:       t,
-		Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
+		Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true, ClockSteps: true}),
 		Rand:    rand.New(rand.NewPCG(11, 1)),
 	}
 
@@ -126,7 +126,7 @@ func TestSingleNodeFollowsCorrectedClock(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	for _, wrong := range []time.Duration{24 * time.Hour, -2 * time.Hour} {
 		t.Run(wrong.String(), func(t *testing.T) {
-			n := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true}).Nodes[0]
+			n := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, ClockSteps: true}).Nodes[0]
 			c := openClockClient(t, n)
 			harness.Must(t, n.StepClock(wrong))
 			c.publish("short", "")
@@ -161,7 +161,7 @@ func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	a := &clustertest.Fixture{
 		T:       t,
-		Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}),
+		Cluster: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true, ClockSteps: true}),
 		Rand:    rand.New(rand.NewPCG(11, 1)),
 	}
 

@@ -23,7 +23,7 @@ func TestThreeNodes(t *testing.T) {
 	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, clustertest.Seed(t))
 	leader := a.Leader()
 	leader.Kill()
-	a.Load.WaitProgress(clustertest.RecoveryTimeout)
+	a.Load.WaitProgress(clustertest.RecoveryBound)
 	a.Must(leader.Run(), "start again")
 	a.WaitHealthy()
 	a.Verify()

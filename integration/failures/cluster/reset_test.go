@@ -26,7 +26,7 @@ func TestDeliveriesSurviveResets(t *testing.T) {
 
 func TestDeliveriesSurviveClockSteps(t *testing.T) {
 	clustertest.RequireNemeses(t)
-	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true})
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true, ClockSteps: true})
 	leader := a.Leader()
 	check := clustertest.HoldAll(t, a.Without(leader)[0], clustertest.WithIdleWorker(leader))
 	a.StepBack(leader)
@@ -60,7 +60,7 @@ func TestJobsOfACrashedNodeReturnInOrderAndCountNoFailure(t *testing.T) {
 
 func TestExpirationCountsFromTheLeadersAppend(t *testing.T) {
 	clustertest.RequireNemeses(t)
-	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true})
+	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true, ClockSteps: true})
 	late := a.Without(a.Leader())[0]
 	c := clustertest.NewHoldingClient(t, late, nil)
 	harness.Must(t, late.StepClock(-time.Second))

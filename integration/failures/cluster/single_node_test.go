@@ -33,7 +33,7 @@ func TestLoadOnOneNode(t *testing.T) {
 // TestDisksOnOneNode: the nemeses of disks and clocks that one node survives by itself.
 func TestDisksOnOneNode(t *testing.T) {
 	clustertest.RequireNemeses(t)
-	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, LoseUnsynced: true}, 4)
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, ClockSteps: true, LoseUnsynced: true}, 4)
 	for _, n := range clustertest.DiskFaults {
 		if strings.Contains(n.Name, "leader") || strings.Contains(n.Name, "all") {
 			a.Inject(n)

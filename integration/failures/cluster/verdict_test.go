@@ -110,7 +110,7 @@ func TestFalseVerdictLosesNoConfirmedMessage(t *testing.T) {
 		a.Hold(outage)
 		a.Cluster.Net.Heal()
 		a.WaitHealthy()
-		a.Load.WaitProgress(clustertest.RecoveryTimeout)
+		a.Load.WaitProgress(clustertest.RecoveryBound)
 	}
 
 	a.Verify()

@@ -62,7 +62,7 @@ func (c *client) receiveAll(queue string, count int) {
 
 func TestAlarmStopsASenderAndNotTheReceiverBesideIt(t *testing.T) {
 	slow.Skip(t)
-	b := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, RealClock: true, Guest: true}).Nodes[0]
+	b := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, Guest: true}).Nodes[0]
 	c := dial(t, b.Addresses)
 	in, out := c.declare(nil), c.declare(nil)
 	c.publish(in, numbered(150)...)
@@ -100,7 +100,7 @@ func TestRateQuotaSlowsASenderAndNotTheReceiverBesideIt(t *testing.T) {
 
 func TestSlowDiskStopsASenderAndNotItsConnection(t *testing.T) {
 	slow.Skip(t)
-	node := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, RealClock: true, Guest: true}).Nodes[0]
+	node := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Faults: true, Guest: true}).Nodes[0]
 	c := dial(t, node.Addresses)
 	out := c.declare(nil)
 	harness.Must(t, node.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 4 * time.Second}))

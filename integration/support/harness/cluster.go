@@ -28,8 +28,8 @@ const (
 type ClusterConfig struct {
 	Nodes        int
 	Network      bool // each node in a namespace of its own, so that links can be cut; needs root
-	Faults       bool // run FaultyBinary
-	RealClock    bool // with Faults, run a binary that cannot step its clock, and is built in half the time
+	Faults       bool // run a binary that can inject faults of the file system
+	ClockSteps   bool // with Faults, run FaultyBinary, which can also step its clock but takes minutes to build
 	LoseUnsynced bool // with Faults, a kill discards unsynced writes
 	Guest        bool // guest is the administrator, not ClusterUser; not with Network
 	// DataGroups sets cluster.data_groups; 0 means at least one per node. With 1, Cluster.Leader
@@ -88,10 +88,10 @@ func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 	slow.Skip(t)
 	c := &Cluster{t: t, config: config}
 	switch {
-	case config.Faults && config.RealClock:
-		c.binary = diskFaultsBinary(t)
-	case config.Faults:
+	case config.Faults && config.ClockSteps:
 		c.binary = FaultyBinary(t)
+	case config.Faults:
+		c.binary = diskFaultsBinary(t)
 	case config.Binary != "":
 		c.binary = config.Binary
 	default:

@@ -143,7 +143,7 @@ func (n *Node) FillDisk() error {
 // ClearFaults removes all file system faults.
 func (n *Node) ClearFaults() error { return n.sendFaultCommand(map[string]any{"clear": true}) }
 
-// StepClock sets the offset of the node's wall clock, which may be negative.
+// StepClock sets the offset of the node's wall clock, which may be negative. It needs ClusterConfig.ClockSteps.
 func (n *Node) StepClock(ahead time.Duration) error {
 	return n.sendFaultCommand(map[string]any{"clock": true, "step": ahead})
 }

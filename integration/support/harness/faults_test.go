@@ -15,7 +15,7 @@ func TestFaultyBinary(t *testing.T) {
 	if os.Getenv("TEST_NEMESES") == "" {
 		t.Skip("make test-cluster runs this: it builds another binary")
 	}
-	c := StartCluster(t, ClusterConfig{Nodes: 1, Faults: true, LoseUnsynced: true})
+	c := StartCluster(t, ClusterConfig{Nodes: 1, Faults: true, ClockSteps: true, LoseUnsynced: true})
 
 	n := c.Nodes[0]
 	ch := openOperator(t, n)

@@ -20,14 +20,14 @@ const (
 // returns how long that took since begin.
 func Confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Duration {
 	t.Helper()
-	for i := 0; time.Since(begin) < RecoveryTimeout; i++ {
+	for i := 0; time.Since(begin) < RecoveryBound; i++ {
 		if confirmedBy(nodes[i%len(nodes)]) {
 			return time.Since(begin)
 		}
 		Pause(context.Background(), 10*time.Millisecond)
 	}
 
-	t.Errorf("no node confirmed within %v", RecoveryTimeout)
+	t.Errorf("no node confirmed within %v", RecoveryBound)
 	return time.Since(begin)
 }
 

@@ -14,8 +14,14 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
-// RecoveryTimeout bounds the time to serve all clients again after a fault ends.
-const RecoveryTimeout = 30 * time.Second
+const (
+	// RecoveryTimeout limits a wait for something that must happen after a fault, but not within a given time. It exceeds
+	// the 30 s for which a broker may hold a request that has no leader.
+	RecoveryTimeout = wait.Timeout
+
+	// RecoveryBound is the time within which a test requires that a majority serves its clients again.
+	RecoveryBound = 30 * time.Second
+)
 
 // RequireNemeses skips the test unless the full fault suite is enabled.
 func RequireNemeses(t testing.TB) {
@@ -60,7 +66,7 @@ func NewLoadedCluster(t *testing.T, config harness.ClusterConfig, seed uint64) *
 	a.Load = NewLoad(t, a.Cluster.Nodes, seed)
 	a.Load.Prepare()
 	a.Load.Start()
-	a.Load.WaitProgress(RecoveryTimeout)
+	a.Load.WaitProgress(RecoveryBound)
 	return a
 }
 
@@ -90,7 +96,7 @@ func (a *Fixture) Inject(n Nemesis) {
 	n.Run(a)
 	broken := time.Since(begin)
 	a.WaitHealthy()
-	a.Load.WaitProgress(RecoveryTimeout)
+	a.Load.WaitProgress(RecoveryBound)
 	after := a.Load.Work.Counts()
 	a.T.Logf("%s %-30s (group %d) %5.1f s, healed after %4.1f s; %d confirmed, %d unknown",
 		begin.Format(time.TimeOnly), n.Name, a.aim, broken.Seconds(),

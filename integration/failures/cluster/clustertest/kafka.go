@@ -30,7 +30,7 @@ type KafkaNodes struct {
 func StartKafkaNodes(t *testing.T, config harness.ClusterConfig) *KafkaNodes {
 	t.Helper()
 	k := &KafkaNodes{T: t, Cluster: harness.StartCluster(t, config)}
-	ctx, cancel := context.WithTimeout(context.Background(), 4*RecoveryTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*RecoveryTimeout)
 	t.Cleanup(cancel)
 	k.Context = ctx
 	harness.Must(t, k.Cluster.WaitHealthy(RecoveryTimeout))

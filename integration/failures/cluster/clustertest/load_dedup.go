@@ -31,7 +31,7 @@ func (r *repeater) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		r.connect(ctx, ctx)
 	}
-	last, cancel := context.WithTimeout(context.Background(), 2*RecoveryTimeout)
+	last, cancel := context.WithTimeout(context.Background(), RecoveryTimeout)
 	defer cancel()
 	for len(c.pending) > 0 && last.Err() == nil {
 		r.connect(ctx, last)

@@ -262,7 +262,7 @@ func (h *holder) taken(t history.Token, took func(history.Answer)) {
 // wrongly acked and the test fails.
 func (h *holder) next() (t history.Token, err error) {
 	for range 3 {
-		late := time.NewTimer(RecoveryTimeout / 2)
+		late := time.NewTimer(RecoveryBound / 2)
 		select {
 		case d, open := <-h.deliveries:
 			late.Stop()

@@ -128,7 +128,7 @@ func (l *load) publishQoS2(ctx context.Context, c *client) {
 	defer p.close()
 	last, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	context.AfterFunc(ctx, func() { time.AfterFunc(2*RecoveryTimeout, cancel) })
+	context.AfterFunc(ctx, func() { time.AfterFunc(RecoveryTimeout, cancel) })
 	for ctx.Err() == nil || len(p.flights) > 0 && last.Err() == nil {
 		if p.connect() != nil || p.run(ctx) != nil {
 			Pause(last, Retry)

@@ -67,7 +67,7 @@ var CorruptionFaults = []Nemesis{
 	{"segments in use are truncated", func(a *Fixture) { a.spoilSegments(a.withBadDisk(), Halve) }},
 }
 
-// UnnoticedFaults must cause no error and no repeat. They need builds with faults.
+// UnnoticedFaults must cause no error and no repeat. They need ClusterConfig.ClockSteps.
 var UnnoticedFaults = []Nemesis{
 	{"connections are reset", func(a *Fixture) { a.unnoticed(a.ResetAll) }},
 	{"leader's clock is set back", func(a *Fixture) { a.unnoticed(func() { a.StepBack(a.target()) }) }},
@@ -202,8 +202,8 @@ func (a *Fixture) waitAllGroups(nodes []*harness.Node) {
 	for _, n := range nodes {
 		begin := time.Now()
 		for err := publishEverywhere(n); err != nil; err = publishEverywhere(n) {
-			if time.Since(begin) > RecoveryTimeout {
-				a.T.Errorf("node %d did not confirm a publish to all data groups within %v: %v", n.ID, RecoveryTimeout, err)
+			if time.Since(begin) > RecoveryBound {
+				a.T.Errorf("node %d did not confirm a publish to all data groups within %v: %v", n.ID, RecoveryBound, err)
 				break
 			}
 			Pause(a.T.Context(), Retry)
@@ -248,7 +248,7 @@ func (a *Fixture) narrow(n *harness.Node) {
 	}
 	defer a.Cluster.Net.Heal()
 
-	a.Must(wait.Poll(2*RecoveryTimeout, func() error { return publishLarge(n) }), "publish over a narrow link")
+	a.Must(wait.Poll(RecoveryTimeout, func() error { return publishLarge(n) }), "publish over a narrow link")
 	a.waitAllGroups(a.Nodes())
 }
 
@@ -303,7 +303,7 @@ func (a *Fixture) flap() {
 	a.Cluster.Net.Heal()
 }
 
-// DiskFaults break files and clocks; they need builds with faults.
+// DiskFaults break files and clocks; they need ClusterConfig.ClockSteps.
 var DiskFaults = []Nemesis{
 	{"slow syncs at the leader", func(a *Fixture) {
 		a.broken(a.target(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond})
@@ -367,7 +367,7 @@ func (a *Fixture) degradeLeaderDisk(r harness.Rule) {
 	}
 
 	// Leaders stay where they are while half of the voters count as slow.
-	a.Must(a.Cluster.WaitFastDisks(2*RecoveryTimeout), "recovery from earlier disk faults")
+	a.Must(a.Cluster.WaitFastDisks(RecoveryTimeout), "recovery from earlier disk faults")
 	a.Must(a.Cluster.WaitHealthy(RecoveryTimeout), "return of the preferred leaders")
 
 	n := a.target()

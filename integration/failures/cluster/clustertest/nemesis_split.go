@@ -63,7 +63,7 @@ func NewSplittingCluster(t *testing.T, config harness.ClusterConfig, seed uint64
 	})
 
 	a.WaitHealthy()
-	a.Load.WaitProgress(RecoveryTimeout)
+	a.Load.WaitProgress(RecoveryBound)
 	return a
 }
 

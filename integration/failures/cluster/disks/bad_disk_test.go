@@ -100,7 +100,7 @@ func TestCorruptSegmentThatThePeersHaveMergedLosesNothing(t *testing.T) {
 
 	harness.Must(t, other.Delete("/api/queues/%2F/a"))
 	harness.Must(t, other.Delete("/api/queues/%2F/b"))
-	wait.For(wait.Within(t, 2*clustertest.RecoveryTimeout), "the peers have merged the segment", func() bool {
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the peers have merged the segment", func() bool {
 		return !slices.ContainsFunc(a.Without(n), func(peer *harness.Node) bool {
 			_, err := os.Stat(strings.Replace(name, n.Dir, peer.Dir, 1))
 			return err == nil

@@ -118,7 +118,7 @@ func TestCorruptMemberUnderLoad(t *testing.T) {
 		clustertest.Flip(t, clustertest.Files(t, n, ".wal")[0])
 		a.Must(n.Run(), "start node %d with a corrupt log", n.ID)
 		a.WaitHealthy()
-		a.Load.WaitProgress(clustertest.RecoveryTimeout)
+		a.Load.WaitProgress(clustertest.RecoveryBound)
 		if len(clustertest.QuarantineDirs(t, n)) != 1 {
 			t.Errorf("node %d has set nothing aside", n.ID)
 		}
@@ -252,11 +252,11 @@ func TestReplaceNode(t *testing.T) {
 	for _, lost := range slices.Clone(a.Cluster.Nodes) {
 		lost.Kill()
 		lost.Removed = true
-		a.Load.WaitProgress(clustertest.RecoveryTimeout)
+		a.Load.WaitProgress(clustertest.RecoveryBound)
 		a.Must(a.Nodes()[0].RemoveNode(lost), "remove node %d", lost.ID)
 		a.Load.Replace(lost, a.Cluster.Add())
 		a.WaitHealthy()
-		a.Load.WaitProgress(clustertest.RecoveryTimeout)
+		a.Load.WaitProgress(clustertest.RecoveryBound)
 	}
 	a.Verify()
 }

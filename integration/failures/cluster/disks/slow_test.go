@@ -113,7 +113,7 @@ func TestFollowerCatchesUpOverANarrowLink(t *testing.T) {
 			}
 			harness.Must(t, follower.Run())
 
-			harness.Must(t, a.Cluster.SameChecksums(3*clustertest.RecoveryTimeout))
+			harness.Must(t, a.Cluster.SameChecksums(2*clustertest.RecoveryTimeout))
 		})
 	}
 }

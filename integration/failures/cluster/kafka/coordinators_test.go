@@ -194,7 +194,7 @@ func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 		<-tick.C
 	}
 
-	within, cancel := context.WithTimeout(context.Background(), 2*clustertest.RecoveryTimeout)
+	within, cancel := context.WithTimeout(context.Background(), clustertest.RecoveryTimeout)
 	defer cancel()
 	if err := producer.Flush(within); err != nil {
 		s.k.T.Errorf("flush producer: %v", err)

@@ -209,7 +209,7 @@ func TestLibrdkafkaDuringLeaderTransfers(t *testing.T) {
 		}
 	})
 
-	out := harness.Client(t, 2*clustertest.RecoveryTimeout, harness.Python, "confluent_transfers.py",
+	out := harness.Client(t, clustertest.RecoveryTimeout, harness.Python, "confluent_transfers.py",
 		k.Cluster.Nodes[0].Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
 		strconv.Itoa(partitions), strconv.Itoa(seconds))
 	over()
@@ -279,7 +279,7 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 		}
 	})
 
-	out := harness.Client(t, 4*clustertest.RecoveryTimeout,
+	out := harness.Client(t, 2*clustertest.RecoveryTimeout,
 		slices.Concat([]string{harness.Python, "confluent_kills.py", strings.Join(seeds, ","),
 			harness.ClusterUser, harness.ClusterPassword}, topics, []string{"9", "25"})...)
 	over()

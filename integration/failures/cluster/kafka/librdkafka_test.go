@@ -23,7 +23,7 @@ func TestLibrdkafkaAtEveryNode(t *testing.T) {
 	for i, n := range k.Cluster.Nodes {
 		topic := fmt.Sprint("foreign-", i)
 		k.Topic(n, topic, partitions)
-		out := harness.Client(t, 2*clustertest.RecoveryTimeout, harness.Python, "confluent_group.py",
+		out := harness.Client(t, clustertest.RecoveryTimeout, harness.Python, "confluent_group.py",
 			n.Kafka, harness.ClusterUser, harness.ClusterPassword, topic,
 			strconv.Itoa(partitions), strconv.Itoa(count))
 		if strings.TrimSpace(out) != "ok" {

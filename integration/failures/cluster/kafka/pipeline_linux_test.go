@@ -352,7 +352,7 @@ func (p *pipeline) crashBeforeOffsets(w *pipelineWorker) {
 	w.signal(syscall.SIGCONT)
 
 	wait.For(
-		wait.Within(p.T, 2*clustertest.RecoveryTimeout),
+		wait.Within(p.T, clustertest.RecoveryTimeout),
 		"the worker has restarted",
 		func() bool { return w.process.Load() != crashing },
 	)
@@ -410,7 +410,7 @@ func (p *pipeline) awaitOutput() (findings []string) {
 				progress = committed
 				since = time.Now()
 			}
-			if time.Since(since) > 2*clustertest.RecoveryTimeout {
+			if time.Since(since) > clustertest.RecoveryTimeout {
 				return false
 			}
 		}

@@ -173,7 +173,7 @@ func (s *telemetry) publish() {
 
 func (s *telemetry) publishUntil(what string, ok func() bool) {
 	s.t.Helper()
-	wait.For(wait.Within(s.t, 2*clustertest.RecoveryTimeout), what, func() bool {
+	wait.For(wait.Within(s.t, clustertest.RecoveryTimeout), what, func() bool {
 		s.publish()
 		return ok()
 	})
@@ -181,7 +181,7 @@ func (s *telemetry) publishUntil(what string, ok func() bool) {
 
 // waitEmpty waits until the workers have got and acknowledged all readings.
 func (s *telemetry) waitEmpty() {
-	wait.For(wait.Within(s.t, 2*clustertest.RecoveryTimeout), "the queue is empty, and shows its three consumers", func() bool {
+	wait.For(wait.Within(s.t, clustertest.RecoveryTimeout), "the queue is empty, and shows its three consumers", func() bool {
 		q := clustertest.Listed[struct {
 			Messages, Consumers int
 			Placement           string

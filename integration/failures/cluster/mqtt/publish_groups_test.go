@@ -24,7 +24,7 @@ func startSpreadCluster(t *testing.T) *harness.Cluster {
 	harness.Must(t, c.WaitHealthy(clustertest.RecoveryTimeout))
 	conn, _ := c.Nodes[0].DialAMQP(t)
 	defer conn.Close()
-	wait.For(wait.Within(t, 2*clustertest.RecoveryTimeout), "three data groups with different leaders", func() bool {
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "three data groups with different leaders", func() bool {
 		ch, err := conn.Channel()
 		harness.Must(t, err)
 		defer ch.Close()

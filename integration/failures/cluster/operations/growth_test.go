@@ -171,7 +171,7 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 
 	_, err = ch.QueueDelete("hot", false, false, false)
 	harness.Must(t, err)
-	wait.For(wait.Within(t, 2*clustertest.RecoveryTimeout), "no node has the group's directory", func() bool {
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "no node has the group's directory", func() bool {
 		return !slices.ContainsFunc(a.Cluster.Nodes, func(n *harness.Node) bool {
 			_, err := os.Stat(filepath.Join(n.Dir, fmt.Sprint("group-", group)))
 			return err == nil

@@ -100,7 +100,7 @@ func TestLossOfAZone(t *testing.T) {
 	}
 	near, far := a.Cluster.Nodes[2], a.Cluster.Nodes[5]
 
-	wait.For(wait.Within(t, 2*clustertest.RecoveryTimeout), "the voters of every group are spread over the zones", func() bool {
+	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the voters of every group are spread over the zones", func() bool {
 		s, err := far.Status()
 		return err == nil && len(s.Groups) == 7 && spreadOver(s)
 	})

@@ -179,7 +179,7 @@ func TestReplicasMoveWithSegments(t *testing.T) {
 	}
 	for _, n := range first {
 		a.WaitHealthy()
-		wait.For(wait.Within(t, 4*clustertest.RecoveryTimeout), fmt.Sprintf("node %d is removed", n.ID), func() bool {
+		wait.For(wait.Within(t, 2*clustertest.RecoveryTimeout), fmt.Sprintf("node %d is removed", n.ID), func() bool {
 			_ = a.Cluster.Nodes[5].RemoveNode(n) // it fails while the move takes long, and after it
 			s, err := a.Cluster.Nodes[5].Status()
 			return err == nil && !slices.ContainsFunc(s.Nodes, func(m harness.StatusNode) bool {

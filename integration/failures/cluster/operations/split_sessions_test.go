@@ -180,11 +180,11 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 	})
 
 	harness.Must(t, c.RunAll(c.AddStopped(), c.AddStopped()))
-	wait.AtLeast(wait.Within(t, 6*clustertest.RecoveryTimeout), "the sessions are in three data groups", 3, func() int {
+	wait.AtLeast(wait.Within(t, 3*clustertest.RecoveryTimeout), "the sessions are in three data groups", 3, func() int {
 		clustertest.Pause(ctx, time.Second)
 		return len(sessionGroups(first, ids))
 	})
-	harness.Must(t, c.WaitHealthy(4*clustertest.RecoveryTimeout))
+	harness.Must(t, c.WaitHealthy(2*clustertest.RecoveryTimeout))
 	stop()
 	publishing.Wait()
 

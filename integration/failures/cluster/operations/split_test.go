@@ -161,7 +161,7 @@ func TestReplicaThatMissesSplits(t *testing.T) {
 				s.declarePair("filler", nil)
 				s.fill(fillerMiB, "filler")
 				harness.Must(t, absent.Run())
-				harness.Must(t, s.Cluster.WaitHealthy(4*clustertest.RecoveryTimeout))
+				harness.Must(t, s.Cluster.WaitHealthy(2*clustertest.RecoveryTimeout))
 				harness.Must(t, absent.Lead())
 			})
 		})
@@ -203,7 +203,7 @@ func (s *splitClients) waitGroupBytes(mib int64, what string) {
 	s.T.Helper()
 	var size int64
 	defer func() { s.T.Logf("%s: %d MiB", what, size>>20) }()
-	wait.AtMost(wait.Within(s.T, 6*clustertest.RecoveryTimeout), what, mib<<20*4/3, func() int64 {
+	wait.AtMost(wait.Within(s.T, 3*clustertest.RecoveryTimeout), what, mib<<20*4/3, func() int64 {
 		size = 0
 		var seen []fs.FileInfo
 		names, err := filepath.Glob(filepath.Join(s.near.Dir, "group-*", "segments", "*"))
@@ -273,7 +273,7 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 
 	produce()
 	api.Must(t, "PUT", "/api/topics/%2F/"+topic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
-	wait.Equal(wait.Within(t, 4*clustertest.RecoveryTimeout), "each node leads partitions", 3, func() int {
+	wait.Equal(wait.Within(t, 2*clustertest.RecoveryTimeout), "each node leads partitions", 3, func() int {
 		return len(clustertest.PartitionLeaders(t, s.near, topic))
 	})
 

@@ -57,7 +57,7 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 			a.Lead(restarted) // both releases lead while the other follows
 		}
 		exerciseFeatures(a, name)
-		a.Load.WaitProgress(clustertest.RecoveryTimeout)
+		a.Load.WaitProgress(clustertest.RecoveryBound)
 		t.Logf("%s: %d jobs were held; %+v", name, finish(), a.Load.Work.Counts())
 	}
 
@@ -232,7 +232,7 @@ func testUngatedCommandStopsNode(t *testing.T, _, next string) {
 		n.ExpectExit()
 		select {
 		case <-n.Ended():
-		case <-time.After(2 * clustertest.RecoveryTimeout):
+		case <-time.After(clustertest.RecoveryTimeout):
 			t.Fatalf("node %d still runs, want it to stop at the unknown command", n.ID)
 		}
 

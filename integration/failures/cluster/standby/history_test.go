@@ -112,7 +112,7 @@ func TestDisasterHistories(t *testing.T) {
 func TestDisasterHistoriesWithWrongClocks(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	seeds.Each(t, 2, func(t *testing.T, rng *rand.Rand) {
-		h := startHistory(t, rng, harness.ClusterConfig{Faults: true})
+		h := startHistory(t, rng, harness.ClusterConfig{Faults: true, ClockSteps: true})
 		h.makeOneGroupLag()
 
 		var skew time.Duration
