@@ -38,7 +38,7 @@ build-checked: # the broker that checks its invariants at run time
 
 # LAWS holds further flags of the test: -at-once N, -keep-going, -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
 test-laws: build-checked ## check laws on random installations: SEEDS (default 16) seeds from TEST_SEED (1), or new ones for MINUTES
-	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/system/laws \
+	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO_TEST) -timeout 0 -v -run '^TestLaws$$' ./integration/system/laws \
 		-seeds $(or $(SEEDS),16) -minutes $(or $(MINUTES),0) $(LAWS)
 
 test-laws-long: # for the nightly workflow
@@ -56,8 +56,8 @@ RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $
 RACE_GO = CGO_ENABLED=1 $(if $(filter go1.26%,$(shell $(GO) env GOVERSION)),GOTOOLCHAIN=go1.27.1) $(GO)
 
 .PHONY: race race-short
-race: ## all unit tests under the race detector; needs a C compiler
-	TEST_MUTANTS=$(MUTANTS) $(RACE_GO) test -race -timeout 3h $(RACE_ROOTS)
+race: ## all unit tests under the race detector, without the planted bugs; needs a C compiler
+	$(RACE_GO) test -race $(RESUME) -timeout 3h $(RACE_ROOTS)
 
 .PHONY: race-compile
 race-compile: ## only compile the packages of `make race-short`, into Go's build cache
@@ -69,5 +69,5 @@ race-short: ## the part of `make race` that CI runs
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/mixed features/shovels features/routes)
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -p 1 -timeout 30m ./integration/failures/cluster/... -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/mixed features/shovels features/routes)
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -p 1 -timeout 30m ./integration/failures/cluster/... -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

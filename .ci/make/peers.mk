@@ -9,9 +9,9 @@ java: # downloads and compiles what test-java needs
 	sh integration/peers/java/install.sh kafka spring spring-amqp10 spring-stream
 
 test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
-	$(USE_BIN) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/peers/java -java
+	$(USE_BIN) $(GO_TEST) -timeout 30m -run '$(RUN)' ./integration/peers/java -java
 
-DIFFERENTIAL = $(USE_BIN) $(GO) test -count=1 -timeout 2h ./integration/peers/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
+DIFFERENTIAL = $(USE_BIN) $(GO_TEST) -timeout 2h ./integration/peers/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
 
 .PHONY: test-differential
 test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2 and Kafka 4.4; PEER=rabbitmq or kafka selects one
@@ -27,30 +27,30 @@ endif
 test-migration: build ## migrate a running RabbitMQ 4.2 and 3.10, and Kafka 4.4 across a kill -9; PEER=rabbitmq or kafka selects one
 ifneq ($(PEER),kafka)
 	rabbitmq=$$(sh integration/peers/differential/install.sh) && rabbitmq3=$$(sh integration/peers/differential/install.sh 3.10.8) && \
-		$(USE_BIN) $(GO) test -count=1 -v -timeout 20m \
+		$(USE_BIN) $(GO_TEST) -v -timeout 20m \
 		./integration/features/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq" -rabbitmq3 "$$rabbitmq3"
 endif
 ifneq ($(PEER),rabbitmq)
 	sh integration/peers/java/install.sh kafka
-	kafka=$$(sh integration/peers/differential/kafka/install.sh) && $(USE_BIN) $(GO) test -count=1 -v -timeout 30m \
+	kafka=$$(sh integration/peers/differential/kafka/install.sh) && $(USE_BIN) $(GO_TEST) -v -timeout 30m \
 		./integration/features/migration -run '$(RUN)' -kafka "$$kafka"
 endif
 
 .PHONY: test-bridges
 test-bridges: build clients ## take shovels to and from Mosquitto, RabbitMQ 4.2 and Kafka 4.4 through restarts, bad links and denials; RUN selects a broker
 	rabbitmq=$$(sh integration/peers/differential/install.sh) && kafka=$$(sh integration/peers/differential/kafka/install.sh) && \
-		$(USE_BIN) $(GO) test -count=1 -v -timeout 30m ./integration/features/shovels -run '^TestBridgeSurvivesFaults$$/$(RUN)' \
+		$(USE_BIN) $(GO_TEST) -v -timeout 30m ./integration/features/shovels -run '^TestBridgeSurvivesFaults$$/$(RUN)' \
 		-large 1000000 -rabbitmq "$$rabbitmq" -kafka "$$kafka"
 
 .PHONY: test-amqp091
 test-amqp091: build ## run amqp091-go's own integration tests against one node
-	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/protocols/amqp -suite
+	$(USE_BIN) $(GO_TEST) -timeout 0 -v -run AMQP091Suite ./integration/protocols/amqp -suite
 
 .PHONY: test-amqp10
 test-amqp10: build ## RabbitMQ's Go, Python and Java clients for AMQP 1.0, and Qpid JMS; needs ports 5672 and 15672, Python, a JDK and Maven
 	sh integration/peers/java/install.sh amqp10
-	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run Suite ./integration/protocols/amqp10 -suite
+	$(USE_BIN) $(GO_TEST) -timeout 0 -v -run Suite ./integration/protocols/amqp10 -suite
 
 .PHONY: test-kgo
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
-	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/protocols/kafka -suite -args -- -test.run '$(RUN)'
+	$(USE_BIN) $(GO_TEST) -timeout 0 -v -run KgoSuite ./integration/protocols/kafka -suite -args -- -test.run '$(RUN)'
