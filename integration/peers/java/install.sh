@@ -1,5 +1,6 @@
 #!/bin/sh
-# Usage: install.sh PROJECT...
+# Usage: install.sh [PROJECT...]
+# Installs Java and Maven if they are missing.
 # Downloads the dependencies of the Maven projects in this directory and compiles them. It writes
 # each class path to PROJECT/target/classpath, where integration/support/harness reads it. Maven runs only
 # after a change of pom.xml, because it takes much longer to start than javac.
