@@ -47,7 +47,6 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	c.usedAcksZero = c.usedAcksZero || call.acksZero
 	limited := c.throttle.Limited()
 	overRate := limited && !c.awaitTurn(req)
-	begin := time.Now()
 
 	plain := make([]producedBatch, 0, 16)
 	var transactional []producedBatch
@@ -89,18 +88,11 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	if transactional != nil {
 		c.produceInTransaction(req, call, transactional)
 	}
-	if waited := time.Since(begin); waited >= throttleThreshold {
-		call.resp.ThrottleMillis = int32(waited / time.Millisecond)
-	}
 	if limited {
 		call.resp.ThrottleMillis = max(call.resp.ThrottleMillis, int32(c.beginMute()/time.Millisecond))
 	}
 	call.release(1)
 }
-
-// throttleThreshold is the shortest backpressure delay that is reported to the
-// producer as throttle time.
-const throttleThreshold = 200 * time.Millisecond
 
 // maxProduceParts limits the number of topics and partitions in one request.
 const maxProduceParts = 100_000

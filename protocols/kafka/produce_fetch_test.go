@@ -404,6 +404,23 @@ func TestProduceWaitsForLease(t *testing.T) {
 	}
 }
 
+// A client holds back for the throttle time after the response (KIP-219), so it would wait twice.
+func TestProduceReportsNoPastWaitAsThrottleTime(t *testing.T) {
+	n := newFake()
+	addr, _ := start(t, n, nil)
+	p := dial(t, addr)
+	p.createTopic("t", 1)
+	regained := make(chan struct{})
+	n.loseLease(rpc.ErrNotLeader, regained)
+	time.AfterFunc(300*time.Millisecond, func() { close(regained) })
+
+	resp := ask[*kmsg.ProduceResponse](p, produceRequest(9, "t", [16]byte{}, -1, makeBatch("a")))
+
+	if code := resp.Topics[0].Partitions[0].ErrorCode; code != 0 || resp.ThrottleMillis != 0 {
+		t.Errorf("got error code %d and a throttle time of %d ms, want 0 and 0", code, resp.ThrottleMillis)
+	}
+}
+
 // After a batch with an unknown outcome, no later batch of the connection is stored
 // and the connection is closed.
 func TestUnknownOutcomeStopsLaterBatches(t *testing.T) {

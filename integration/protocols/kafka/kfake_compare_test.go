@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -119,20 +118,9 @@ func (c *comparison) exchange(build func(*side) kmsg.Request) (responses [2]kmsg
 	for i, s := range c.sides {
 		req := build(s)
 		req.SetVersion(c.version(kmsg.Key(req.Key())))
-		began := time.Now()
 		responses[i] = s.request(req)
-		clearReportedDelay(responses[i], time.Since(began))
 	}
 	return responses
-}
-
-// clearReportedDelay removes the throttle time of a Produce response if the request really took that long.
-// Trivium reports a delay of 200 ms or more in this way.
-func clearReportedDelay(resp kmsg.Response, took time.Duration) {
-	produced, ok := resp.(*kmsg.ProduceResponse)
-	if ok && produced.ThrottleMillis >= 200 && int64(produced.ThrottleMillis) <= took.Milliseconds() {
-		produced.ThrottleMillis = 0
-	}
 }
 
 // compare reports the fields that differ and are not in knownDifferences.
