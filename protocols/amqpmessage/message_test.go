@@ -98,7 +98,7 @@ func TestDeliveredRecords(t *testing.T) {
 				kernel.HeaderContentType, "t", "user", "x", "user", "y"),
 		},
 			`exchange="amq.topic" key="a.b" mode=1 content-type="t" correlation-id="base64:_w" reply-to="amq.mqtt.reply-to.r.t"` +
-				` [x-mqtt-retain=true] [x-reply-to-topic="r/t"] [user="x"]` +
+				` [x-original-mqtt-retain=true] [x-reply-to-topic="r/t"] [user="x"]` +
 				` [x-kafka-key="mine"] [x-correlation-id=[]byte{0xff}]`},
 		{"own, mode not set", kernel.Record{
 			Key:     []byte("k"),

@@ -231,8 +231,8 @@ func TestRetainedOverAMQP(t *testing.T) {
 		if !ok {
 			continue
 		}
-		if d.Headers["x-mqtt-retain"] != true || string(d.Body) != "4" {
-			t.Errorf("got %+v, want message 4 with x-mqtt-retain", d)
+		if d.Headers["x-original-mqtt-retain"] != true || string(d.Body) != "4" {
+			t.Errorf("got %+v, want message 4 with x-original-mqtt-retain", d)
 		}
 		break
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -142,6 +143,7 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 	if !own {
 		add(kernel.HeaderFromKafka, headerTrue)
 	}
+	amqpmessage.KeepUserProperties(m, v)
 	add(kernel.HeaderRouted, []byte(r.Name))
 	return string(t.address), opt, nil
 }
