@@ -122,7 +122,12 @@ func (c *conn) resume() error {
 	slices.SortFunc(slots, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
 	s := &c.out
 	s.mu.Lock()
+	var pubrels []kernel.QoS2ID
 	for _, d := range slots {
+		if d.stage == released {
+			d.oldPubrel = true
+			pubrels = append(pubrels, d.qos2ID())
+		}
 		s.win.reserve(d)
 	}
 
@@ -132,12 +137,8 @@ func (c *conn) resume() error {
 
 	c.resend()
 	s.mu.Lock()
-	for _, d := range slots {
-		if d.stage == released {
-			s.ackLocked(wire.Pubrel, d.id, wire.Success)
-		}
-	}
-
+	s.pubrelOrder = append(pubrels, s.pubrelOrder...) // replenish sends them
+	s.startFirstWindowTimer()
 	s.unlock()
 	c.replenish()
 	return nil

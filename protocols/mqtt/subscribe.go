@@ -154,6 +154,7 @@ func (s *sender) endSubscribe() {
 	defer s.unlock()
 	s.win.pauses--
 	s.win.subscribing = false
+	s.firstWindow.subscribeAnswered()
 	s.inbox.deliverDeferred()
 }
 

@@ -278,6 +278,7 @@ func (c *conn) replenish() {
 	s := &c.out
 	s.mu.Lock()
 	resume := len(s.win.due) > 0
+	s.sendPubrels()
 	s.unthrottle()
 	s.unlock()
 	if resume {

@@ -55,7 +55,8 @@ func TestMQTT3DeviceGetsItsBacklogTwentyAtATime(t *testing.T) {
 
 	device = open(t, shared, session)
 
-	for window := range slices.Chunk(series(0, 100), mosquittoWindow) {
+	device.WantMessages(true, series(0, firstWindow)...)
+	for window := range slices.Chunk(series(firstWindow, 100), mosquittoWindow) {
 		held := device.WantMessages(false, window...)
 		device.Ping()
 		for _, m := range held {
