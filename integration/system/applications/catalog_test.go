@@ -59,6 +59,8 @@ var applications = []application{
 	{name: "paho-5", command: "paho_device.py 5", jobs: persistentSession, reports: confirmed, hasWill: true},
 	{name: "paho-worker", command: "paho_worker.py", jobs: persistentSession, reports: confirmed, isSlow: true},
 	{name: "paho-shared", command: "paho_worker.py shared", jobs: sharedSubscription, reports: confirmed, isSlow: true},
+	{name: "paho-java-311", command: "Paho3Service.java 1", jobs: persistentSession},
+	{name: "paho-java-5", command: "Paho5Service.java 1", jobs: persistentSession},
 	{name: "mqttjs-311", command: "mqttjs_device.js 4", jobs: cleanSession, reports: confirmed, hasWill: true},
 	{name: "mqttjs-5", command: "mqttjs_device.js 5", jobs: cleanSession, reports: confirmed, hasWill: true},
 	{name: "mosquitto-sub-311", command: "mosquitto_sub.sh 311", jobs: cleanSession},

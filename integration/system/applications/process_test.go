@@ -22,13 +22,22 @@ type process struct {
 	confirmedJobs *journal
 }
 
-// startProcess starts an application and sends it jobs, until the test ends. TEST_LOGS keeps its output.
+// startProcess starts an application and sends it jobs, until the test ends.
 func startProcess(s *site, a application) *process {
+	confirmedJobs := sendJobs(s, a)
+	p := newProcess(s, a)
+	p.confirmedJobs = confirmedJobs
+	harness.Must(s.t, p.Start())
+	return p
+}
+
+// newProcess prepares an application, which the end of the test kills. TEST_LOGS keeps its output.
+func newProcess(s *site, a application) *process {
 	t := s.t
 	logs := filepath.Join(cmp.Or(os.Getenv("TEST_LOGS"), t.TempDir()), strings.ReplaceAll(t.Name(), "/", "_"))
 	harness.Must(t, os.MkdirAll(logs, 0o755))
 
-	p := &process{application: a, site: s, confirmedJobs: sendJobs(s, a)}
+	p := &process{application: a, site: s}
 	p.Logs = filepath.Join(logs, a.name+".log")
 	harness.Must(t, os.WriteFile(p.Logs, nil, 0o644))
 
@@ -40,7 +49,6 @@ func startProcess(s *site, a application) *process {
 	p.Env = p.environment(addresses)
 	p.Ready = func() bool { return true }
 	t.Cleanup(p.Kill)
-	harness.Must(t, p.Start())
 	return p
 }
 
