@@ -213,7 +213,7 @@ func TestCreateTopics(t *testing.T) {
 		{"d", 1, 1, "cleanup.policy", "shred", kerr.InvalidConfig}, {"e", 1, 1, "no.such", "1", kerr.InvalidConfig},
 		{"f", 1, 1, "retention.ms", "soon", kerr.InvalidConfig}, {"g", 0, 1, "", "", kerr.InvalidPartitions},
 		{"g", topology.MaxPartitions + 1, 1, "", "", kerr.InvalidPartitions},
-		{"h", 1, 3, "", "", kerr.InvalidReplicationFactor}, {"there", 1, 1, "", "", kerr.TopicAlreadyExists},
+		{"h", 1, 3, "", "", kerr.InvalidReplicationFactor}, {"there", 1, 3, "", "", kerr.TopicAlreadyExists},
 		{"no/slash", 1, 1, "", "", kerr.InvalidTopicException}, {"_x41", 1, 1, "", "", nil},
 		{strings.Repeat("x", 250), 1, 1, "", "", kerr.InvalidTopicException}, {"_x2F", 1, 1, "", "", nil},
 	} {
