@@ -318,37 +318,38 @@ func (st *state) applyEnds(ends *recoveredEnds) error {
 	return nil
 }
 
-// lowerTenant lowers the offsets of a tenant's groups. After a failure it goes on with the other groups.
+// lowerTenant lowers the committed offsets of a tenant's consumer groups that are beyond the recovered ends. home is the
+// tenant's home group, which stores the offsets. The error is that of the last consumer group that has failed.
 func (s *Service) lowerTenant(ctx context.Context, home pb.ConsumerGroupsClient, tenant *pb.Tenant, ends *recoveredEnds) error {
+	// Offsets are stored by consumer group and not by partition, so every group of the tenant must be checked.
 	list, err := home.List(ctx, &pb.ListRequest{Tenant: tenant})
 	if err != nil {
 		return err
 	}
 
-	endOf := map[datagroup.Partition]int64{}
-	for _, p := range ends.Partitions {
-		endOf[datagroup.Partition{Topic: kernelpb.TopicID(p.Topic), Index: p.Index}] = p.End
-	}
-
+	endOf := ends.byPartition()
 	now := s.cfg.Now().UnixMilli()
 	var failure error
 	for _, g := range list.Groups {
 		var lowered []*pb.Offset
 		for _, o := range g.Offsets {
-			end, ok := endOf[datagroup.Partition{Topic: kernelpb.TopicID(o.Topic), Index: o.Partition}]
-			// A time in the future comes from another clock, such as that of the lost site. For a later leader it
-			// is more likely a new commit on a node whose clock is slightly ahead, and lowering it could repeat days of records.
-			committedSince := ends.Time < o.CommitTime && (o.CommitTime <= now || ends.inherited)
-			if ok && o.Offset > end && !committedSince {
-				o.Offset = end
-				o.LeaderEpoch = -1
-				lowered = append(lowered, o)
+			// An offset that was committed after the recovery refers to the new records, and is right although it is beyond
+			// the recovered end.
+			end, wasRecovered := endOf[datagroup.Partition{Topic: kernelpb.TopicID(o.Topic), Index: o.Partition}]
+			if !wasRecovered || o.Offset <= end || ends.precedeCommit(o.CommitTime, now) {
+				continue
 			}
+
+			o.Offset = end
+			o.LeaderEpoch = -1 // the committed epoch is that of a lost record
+			lowered = append(lowered, o)
 		}
 		if len(lowered) == 0 {
 			continue
 		}
 
+		// The partitions already accept new records, which each group would skip. So one group's failure must not delay
+		// the others. The caller tries again, and then finds nothing to lower in the groups that have succeeded.
 		if _, err := home.Reset(ctx, &pb.ResetRequest{Tenant: tenant, Group: g.Name, Offsets: lowered}); err != nil {
 			failure = fmt.Errorf("group %q: %w", g.Name, err)
 			continue
@@ -357,4 +358,25 @@ func (s *Service) lowerTenant(ctx context.Context, home pb.ConsumerGroupsClient,
 			Msg("a recovery has lost records that a consumer group had read; lowered its offsets to where the partitions continue")
 	}
 	return failure
+}
+
+// byPartition returns the end offset of each partition.
+func (ends *recoveredEnds) byPartition() map[datagroup.Partition]int64 {
+	endOf := map[datagroup.Partition]int64{}
+	for _, p := range ends.Partitions {
+		endOf[datagroup.Partition{Topic: kernelpb.TopicID(p.Topic), Index: p.Index}] = p.End
+	}
+	return endOf
+}
+
+// precedeCommit reports whether the ends were read before an offset was committed. Both times are in Unix milliseconds.
+func (ends *recoveredEnds) precedeCommit(commitTime, now int64) bool {
+	if commitTime <= now {
+		return ends.Time < commitTime
+	}
+
+	// A time in the future comes from another machine's clock. The first leader after the recovery takes it for the clock
+	// of the lost site, and so for an old commit. For a later leader, it is more likely a new commit on a node whose clock
+	// is slightly ahead, and lowering that offset could repeat days of records.
+	return ends.inherited && ends.Time < commitTime
 }
