@@ -72,7 +72,7 @@ func (s *State) endSwitch() {
 var errSealed = kernel.NewError(kernel.CodeUnavailable, "the cluster is switching to its standby, and accepts no changes")
 
 // checkSwitch returns an error if a command breaks the rules of a switch. While one is active, only the records of
-// nodes and processes may change. A promotion drops those anyway.
+// nodes and processes may change. A promotion drops those anyway. The command that ends a switch may go on to other changes.
 func (s *State) checkSwitch(ops []Op) error {
 	last := s.LastSwitch()
 	for _, op := range ops {
@@ -83,8 +83,12 @@ func (s *State) checkSwitch(ops []Op) error {
 		case PutNode, RegisterProcess, FenceProcess, EndProcess, EndCrashedProcess:
 			allowed = true
 		case PutValue:
-			if op.Key == switchKey && !decodeSwitch(op.Value).mayFollow(last) {
-				return kernel.NewError(kernel.CodePrecondition, "the switch is already %s", last.Phase)
+			if op.Key == switchKey {
+				next := decodeSwitch(op.Value)
+				if !next.mayFollow(last) {
+					return kernel.NewError(kernel.CodePrecondition, "the switch is already %s", last.Phase)
+				}
+				last = next
 			}
 			isBarrier := op.Value == nil && !s.values.Has(op.Key)
 			allowed = allowed || isBarrier || op.Key == switchKey

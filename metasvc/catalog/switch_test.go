@@ -40,3 +40,20 @@ func TestSwitchIsEitherHandedOverOrCanceled(t *testing.T) {
 		s = next
 	}
 }
+
+func TestOnlyTheCommandThatEndsASwitchMayRemoveTheStandby(t *testing.T) {
+	add, drop := PutNode{Node{ID: "9", Raft: "9-standby"}}, DropNode{ID: "9"}
+	sealed, _, err := (&Command{Ops: []Op{add, Switch{1, SwitchSealed}.Op()}}).Apply(&State{}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if _, _, err := (&Command{Ops: []Op{drop}}).Apply(sealed, 1); kernel.CodeOf(err) != kernel.CodeUnavailable {
+		t.Errorf("removal during the switch: error = %v, want CodeUnavailable", err)
+	}
+
+	lifted, _, err := (&Command{Ops: []Op{Switch{1, SwitchLifted}.Op(), drop}}).Apply(sealed, 1)
+	if err != nil || lifted.LastSwitch().Active() || !lifted.Removed("9-standby") {
+		t.Errorf("removal with the lift: error = %v, switch = %+v; want no error, no switch and no standby", err, lifted.LastSwitch())
+	}
+}

@@ -288,6 +288,12 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 	if req.WithoutSeeds && mgr.cfg.Promoted {
 		return "", errJoinsUnasked(self, from)
 	}
+
+	// A node that joined now would stop with this cluster. The refusal is not final, so the node asks its other seeds,
+	// one of which may be the promoted standby.
+	if r.Catalog.State().LastSwitch().Active() {
+		return "", &Refusal{Code: transport.CodeOther, Reason: "the cluster is switching to its standby, and admits no node"}
+	}
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
 		address, err := mgr.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {

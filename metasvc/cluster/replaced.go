@@ -42,8 +42,9 @@ func (f *fenceFile) refusal() *Refusal {
 	return &Refusal{
 		Code: transport.CodeReplaced,
 		Reason: fmt.Sprintf("node %s was promoted or recovered, now belongs to cluster %s, and has replaced this cluster; "+
-			"this node stays stopped and keeps its data: to use the machine again, start it with an empty data directory "+
-			"and with node %[1]s in cluster.join, or see `trivium recover --lift-fence`", f.Node, f.By),
+			"this node stays stopped and keeps its data: to prepare the way back, start it with an empty data directory, "+
+			"--standby and node %[1]s in cluster.join; leave out --standby only if the two are at the same site; "+
+			"to undo the promotion, see `trivium recover --lift-fence`", f.Node, f.By),
 	}
 }
 

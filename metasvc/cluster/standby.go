@@ -164,9 +164,9 @@ func SealHolds(token, cluster string, s *catalog.State) bool {
 	return own && (number > last.Number || (number == last.Number && last.Active()))
 }
 
-// Switch commits a phase of a planned switch, and returns the switch's number. A number of 0 stands for the active
-// switch. With catalog.SwitchSealed it begins one if none is active. The error is CodePrecondition if the switch cannot
-// reach the phase any more. After CodeUnknown the call can be repeated.
+// Switch commits a phase of a planned switch, and returns the switch's number. With catalog.SwitchSealed and a number of
+// 0, it begins a switch unless one is active. With catalog.SwitchLifted it also removes the standby. The error is
+// CodePrecondition if the switch cannot reach the phase any more. After CodeUnknown the call can be repeated.
 func (mgr *Manager) Switch(ctx context.Context, number uint64, phase catalog.SwitchPhase) (uint64, error) {
 	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_SWITCH, SwitchNumber: number, SwitchPhase: string(phase)})
 	return out.GetSwitchNumber(), err
@@ -175,19 +175,28 @@ func (mgr *Manager) Switch(ctx context.Context, number uint64, phase catalog.Swi
 // commitSwitch runs on the catalog leader.
 func (mgr *Manager) commitSwitch(ctx context.Context, op *clusterpb.Operation) (number uint64, err error) {
 	c := mgr.replicas.Load().Catalog
+	state := c.State()
+	last := state.LastSwitch()
+
 	next := catalog.Switch{Number: op.SwitchNumber, Phase: catalog.SwitchPhase(op.SwitchPhase)}
-	switch last := c.State().LastSwitch(); {
+	switch {
 	case next.Number != 0:
-	case next.Phase == catalog.SwitchSealed && last.Active():
+	case last.Active():
 		next = last
-	case next.Phase == catalog.SwitchSealed:
-		next.Number = last.Number + 1
-	case last.Active() || op.Again:
-		next.Number = last.Number
 	default:
-		return 0, kernel.NewError(kernel.CodePrecondition, "no switch is in progress")
+		next.Number = last.Number + 1
+	}
+	ops := []catalog.Op{next.Op()}
+
+	// After a handover, the standby may have been promoted, or may finish its promotion at its next start. As a member it
+	// would then fence this cluster, which has confirmed more messages meanwhile. A restarted node can repeat an old lift,
+	// which must not remove a later standby.
+	liftsSeal := next.Phase == catalog.SwitchLifted && next.Number == last.Number && last.Active()
+	if standby := state.Standby(); liftsSeal && standby != nil {
+		ops = append(ops, catalog.DropNode{ID: standby.ID})
 	}
 
-	_, err = c.Do(ctx, next.Op())
+	_, err = c.Do(ctx, ops...)
+	mgr.wakeReconciler()
 	return next.Number, err
 }
