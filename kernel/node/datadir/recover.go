@@ -27,6 +27,10 @@ import (
 // scratchDir holds the copies for Recover's dry run.
 const scratchDir = "recover.tmp"
 
+// unfinishedName is an empty file that exists from before a repair until the catalog records it. Without that record,
+// Kafka consumers could skip messages, and an interrupted repair may leave no corruption that would lead to another.
+const unfinishedName = "recover.unfinished"
+
 // ErrCorrupt reports that Recover found corruption.
 var ErrCorrupt = errors.New("the data directory is corrupt")
 
@@ -94,6 +98,11 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	}
 
 	err = r.dryRun()
+	unfinished := path.Join(dir, unfinishedName)
+	if _, absent := fsys.Size(unfinished); absent == nil {
+		r.found(unfinished, "an earlier repair was interrupted; its report in lost+TIME lists what it has given up", "")
+	}
+
 	switch {
 	case err != nil || len(r.out.Findings) == 0:
 	case accept && len(cluster.Others(fsys, dir)) > 0:
@@ -101,11 +110,25 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	case !accept:
 		err = fmt.Errorf("%s: %w", dir, ErrCorrupt)
 	default:
-		if err = r.repair(); err == nil {
-			err = r.record()
-		}
+		err = r.repairAndRecord()
 	}
 	return r.out, errors.Join(err, lock.Close())
+}
+
+// repairAndRecord repairs the directory of a single node. It can be repeated after an interruption.
+func (r *recovery) repairAndRecord() error {
+	unfinished := path.Join(r.dir, unfinishedName)
+	if err := vfs.ReplaceFile(r.fs, unfinished, nil); err != nil {
+		return err
+	}
+
+	if err := r.repair(); err != nil {
+		return err
+	}
+	if err := r.record(); err != nil {
+		return err
+	}
+	return errors.Join(r.fs.Remove(unfinished), r.fs.SyncDir(r.dir))
 }
 
 func (r *recovery) found(file, what, lost string) {

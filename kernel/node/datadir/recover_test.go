@@ -21,6 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // recoverable returns the directory of a stopped node with a queue of count messages of 1
@@ -407,5 +408,35 @@ func TestRecoverCopies(t *testing.T) {
 				usable(t, b)
 			})
 		}
+	}
+}
+
+func TestRepeatedRecoveryRecordsAnInterruptedRepair(t *testing.T) {
+	dir := recoverable(t, 1)
+	id, err := datadir.ReadIdentity(vfs.OS(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	corruptByte(t, filepath.Join(dir, datadir.NodeFileName), -1)
+
+	// The identity is repaired first, so no corruption is left when the data group is read for the second time.
+	errInterrupted := errors.New("interrupted")
+	disk := vfstest.NewFault(vfs.OS())
+	failLater := func(vfstest.Op, string) { disk.Add(vfstest.Rule{Op: vfstest.OpOpen, Err: errInterrupted}) }
+	disk.Add(vfstest.Rule{Op: vfstest.OpRename, Name: datadir.NodeFileName + "*", Before: failLater})
+	if _, err := datadir.Recover(disk, dir, id.Node, true, time.Now()); err == nil {
+		t.Fatal("the interrupted recovery has succeeded, want an error")
+	}
+
+	found, err := datadir.Recover(vfs.OS(), dir, id.Node, true, time.Now())
+	if err != nil || len(found.Findings) != 1 || !strings.Contains(found.Findings[0].What, "was interrupted") {
+		t.Fatalf("repeated recovery = %+v, %v; want only the finding of the interruption", found, err)
+	}
+	if found, err := datadir.Recover(vfs.OS(), dir, id.Node, false, time.Now()); err != nil {
+		t.Errorf("check after the recovery = %+v, %v; want no findings", found, err)
+	}
+
+	if got := brokertest.Open(t, dir).View.State().LastRecovery().Count; got != 1 {
+		t.Errorf("recorded recoveries = %d, want 1", got)
 	}
 }
