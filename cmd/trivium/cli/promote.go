@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -27,14 +29,20 @@ func promoteCommand(out io.Writer) *cobra.Command {
 			"\n" +
 			"Without flags this is a planned switch, which loses nothing: the cluster ends its writes, hands\n" +
 			"over, and stops. If the cluster does not answer, the command changes nothing, and prints the\n" +
-			"time that the standby has reached. --accept-loss then gives up what was confirmed after it.",
+			"time that the standby has reached. --accept-loss then gives up what was confirmed after it,\n" +
+			"but tries the planned switch first if the cluster answers within two seconds.\n" +
+			"\n" +
+			"Until the handover, Ctrl-C cancels the switch, and the cluster goes on.",
 		Example: "  trivium promote --data /var/lib/trivium",
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if cmd.Flags().Changed("drill") && request.Drill == "" { // an unset variable must not start a real switch
 				return apiclient.UsageError{Err: errors.New("--drill needs a directory")}
 			}
-			if err := errors.Join(checkPromotion(request), checkDataDir(data)); err != nil {
+			if request.Latest && !request.AcceptLoss && request.Drill == "" {
+				return usage("--latest needs --accept-loss or --drill")
+			}
+			if err := checkDataDir(data); err != nil {
 				return err
 			}
 			if request.Drill != "" {
@@ -43,32 +51,53 @@ func promoteCommand(out io.Writer) *cobra.Command {
 				}
 			}
 
-			return keepOwner(data, func() error {
-				report, err := standby.Submit(cmd.Context(), data, request, server.DrillChanges)
-				for line := range strings.Lines(report) {
-					fmt.Fprintln(out, cell(strings.TrimSuffix(line, "\n")))
-				}
-				return server.Classify(err)
-			})
+			return keepOwner(data, func() error { return promote(cmd.Context(), out, data, request) })
 		},
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&data, "data", "./data", "data `directory` of the standby; with --cancel, of any running node")
-	flags.BoolVar(&request.AcceptLoss, "accept-loss", false, "do not wait for the cluster, and lose what the standby lacks")
+	flags.StringVar(&data, "data", "./data", "data `directory` of the standby")
+	flags.BoolVar(
+		&request.AcceptLoss,
+		"accept-loss",
+		false,
+		"promote even if the planned switch is not possible, and lose what the standby lacks",
+	)
 	flags.BoolVar(&request.Latest, "latest", false, "keep all that has arrived, although the data groups then end at different times")
 	flags.StringVar(&request.Drill, "drill", "", "promote a copy in this new `directory`, and go on as a standby")
-	flags.BoolVar(&request.Cancel, "cancel", false, "cancel a planned switch that has not reached its handover")
 	return cmd
 }
 
-// checkPromotion refuses flags that contradict each other.
-func checkPromotion(r standby.Request) error {
+// promote submits a request for the standby in dir, and prints its phases and its outcome.
+func promote(ctx context.Context, out io.Writer, dir string, request standby.Request) error {
+	ctx, stop := catchInterrupt(ctx)
+	defer stop()
+	defer context.AfterFunc(ctx, func() {
+		fmt.Fprintln(os.Stderr, "interrupted; waiting for the outcome (interrupt again to exit at once)")
+	})()
+
+	report := func(lines string) {
+		for line := range strings.Lines(lines) {
+			fmt.Fprintln(out, cell(strings.TrimSuffix(line, "\n")))
+		}
+	}
+	err := standby.Submit(ctx, dir, request, server.DrillChanges, report)
 	switch {
-	case r.Cancel && r != (standby.Request{Cancel: true}):
-		return apiclient.UsageError{Err: errors.New("--cancel takes no other flag than --data")}
-	case r.Latest && !r.AcceptLoss && r.Drill == "":
-		return apiclient.UsageError{Err: errors.New("--latest needs --accept-loss or --drill")}
+	case err != nil && ctx.Err() != nil:
+		return interruptedError{err}
+	case err != nil:
+		return server.Classify(err)
+	case request.Drill == "" && ctx.Err() != nil:
+		report("The interruption came too late: this node is promoted, and replaces the old cluster.\n")
+	case request.Drill != "":
+		instructions, err := server.DrillInstructions(dir, request.Drill)
+		if err != nil {
+			return fmt.Errorf(
+				"the copy is ready, but its command is unknown; start it with the standby's settings and other ports: %w",
+				err,
+			)
+		}
+		report(instructions)
 	}
 	return nil
 }
@@ -89,7 +118,8 @@ func liftFence(out io.Writer, dir string, yes bool) error {
 	case found:
 		fmt.Fprintln(
 			out,
-			"the node can serve again; repeat this on the other nodes, start them, and remove the node that had replaced them",
+			"the node can serve again; repeat this on the other nodes, and start them; the end of a seal also removes the standby; "+
+				"if `trivium cluster status` still lists the node that had replaced them, remove it",
 		)
 	default:
 		fmt.Fprintln(out, "the node has no fence and no seal; nothing was changed")

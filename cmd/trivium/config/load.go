@@ -160,6 +160,9 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 // IsSet reports whether the file, the environment or a flag gives a value to a setting, such as "disk.low".
 func (l *Loaded) IsSet(name string) bool { return l.byName[name].Origin != FromDefault }
 
+// File returns the path of the configuration file, or "" if there is none.
+func (l *Loaded) File() string { return l.flags.Path(l.environ) }
+
 // Reload calls Load with the same arguments, which reads the file again. It does not change l.
 func (l *Loaded) Reload() (*Loaded, error) { return Load(l.flags, l.environ) }
 

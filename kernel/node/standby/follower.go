@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,6 +25,8 @@ const (
 	maxPending = 512
 	// stallTime is how long the cut must have stood still before the status says why.
 	stallTime = 2 * time.Second
+	// idleStoreInterval is how often a cut is stored if only its time has changed.
+	idleStoreInterval = 10 * time.Second
 )
 
 // pendingCut is a cut that the logs may not have reached.
@@ -49,15 +52,18 @@ type follower struct {
 	limits raftgroup.ApplyLimits
 	node   *node.Node // set before run
 
-	mu       sync.Mutex
-	state    progress
-	received []pendingCut // not yet taken by advance
-	failure  error        // of the last request for a cut
+	mu         sync.Mutex
+	state      progress
+	received   []pendingCut // not yet taken by advance
+	failure    error        // of the last request for a cut
+	answeredAt time.Time    // when the last request that has returned a cut was sent
 
-	// Only advance uses these fields.
+	// Only the goroutine of run uses these fields.
 	pending      []pendingCut // oldest first
 	lastCutAt    time.Time    // when the last cut arrived, or run began
 	lastCutBytes int64        // the bytes that had been appended to the log by then
+	stored       *cluster.Cut // what the last write has put into the cut file; nil if that is unknown
+	storedAt     time.Time
 }
 
 // load reads the stored state, and sets the limits for it.
@@ -102,6 +108,11 @@ func (f *follower) run(ctx context.Context) {
 	for kernel.Sleep(ctx, pollInterval) {
 		f.setProgress(f.advance(f.progress()))
 	}
+
+	// A promotion reports the time in the file, which may be older than that in memory.
+	if p := f.progress(); p.following() && f.stored != nil && f.stored != p.cut {
+		_ = f.store(p.cut) // the older time is true too
+	}
 }
 
 func (f *follower) requestCuts(ctx context.Context) {
@@ -111,6 +122,9 @@ func (f *follower) requestCuts(ctx context.Context) {
 
 		f.mu.Lock()
 		f.failure = err
+		if err == nil {
+			f.answeredAt = asked
+		}
 		if err == nil && len(f.received) < maxPending {
 			f.received = append(f.received, pendingCut{cut, asked})
 		}
@@ -201,43 +215,90 @@ func (f *follower) finishCopy(p progress, newest *cluster.Cut) progress {
 	return f.adopt(p)
 }
 
-// adopt makes the newest cut that the logs have reached the standby's state.
+// adopt makes the newest pending cut that the logs have reached the standby's state, and returns the new progress. If it
+// cannot, the state stays as it is, and the next poll tries again.
+//
+// A promotion can drop the log entries after the stored cut, but cannot undo an entry that was applied. So no replica may
+// ever be beyond the stored cut, and the order of the steps is fixed: stop the replicas, store the cut, and only then let
+// them apply up to it.
 func (f *follower) adopt(p progress) progress {
-	i := len(f.pending) - 1
-	for ; i >= 0; i-- {
-		group, lags := f.firstLagging(f.pending[i].Cut)
-		if !lags {
-			break
-		}
-		p.waiting = fmt.Sprintf("it waits for the log of %s", kernel.Location{Group: group})
+	endsCopy := !p.following()
+
+	// The cuts and the logs arrive independently, so the newest cuts are often ahead of some log.
+	i, waiting := f.newestReached()
+	p.waiting = cmp.Or(waiting, p.waiting)
+	if i < 0 {
+		return p
 	}
-	if i < 0 || !f.limits.Protect(f.pending[i].Positions) {
+	next := f.pending[i]
+
+	// Protect makes the replicas refuse checkpoints. It fails if a copying replica has already passed the cut, and a later
+	// cut will then do.
+	if !f.limits.Protect(next.Positions) {
 		return p
 	}
 
-	// Until now a checkpoint could arrive, so a copy is checked again.
-	next, wasCopying := f.pending[i], !p.following()
-	if _, lags := f.firstLagging(next.Cut); lags || (wasCopying && f.lacks(next.Cut) != "") {
+	// Until Protect, a copying replica could install a checkpoint. That replaces its log, and may name segments that it
+	// has yet to fetch, so the earlier checks are repeated.
+	_, lags := f.firstLagging(next.Cut)
+	if lags || (endsCopy && f.lacks(next.Cut) != "") {
 		return p
 	}
 
-	if err := f.dir.write(cutFileName, cutFile{Raft: f.node.ID(), Cut: next.Cut}); err != nil {
-		// The file may exist although the write has failed, and a copy must not go on beside it.
-		if wasCopying && f.dir.remove(cutFileName) != nil {
-			f.node.Fail(err)
+	if endsCopy || f.mustStore(next.Cut) {
+		if err := f.store(next.Cut); err != nil {
+			// A failed write may still have left the file. It would declare the replicas whole while they go on copying, so
+			// the node stops if it cannot delete the file.
+			if endsCopy && f.dir.remove(cutFileName) != nil {
+				f.node.Fail(err)
+			}
+			p.waiting = fmt.Sprintf("it cannot store its position: %v", err)
+			return p
 		}
-		p.waiting = fmt.Sprintf("it cannot store its position: %v", err)
-		return p
 	}
+
 	f.limits.Advance(next.Positions)
 	f.pending = slices.Delete(f.pending, 0, i+1)
 
-	if wasCopying {
+	// The replicas are whole again, so the state that was saved before the copy only takes up space.
+	if endsCopy {
 		if err := f.dir.dropSaved(); err != nil {
 			f.node.Fail(fmt.Errorf("delete the saved state: %w", err))
 		}
 	}
 	return progress{wholeState: wholeState{cut: next.Cut}, askedAt: next.askedAt, waiting: p.waiting}
+}
+
+// newestReached returns the index of the newest pending cut whose entries are all in the logs, or -1. If a later cut is
+// pending, waiting says what the next one waits for.
+func (f *follower) newestReached() (index int, waiting string) {
+	for i, cut := range slices.Backward(f.pending) {
+		group, lags := f.firstLagging(cut.Cut)
+		if !lags {
+			return i, waiting
+		}
+		waiting = fmt.Sprintf("it waits for the log of %s", kernel.Location{Group: group})
+	}
+	return -1, waiting
+}
+
+// mustStore reports whether a cut must be written to the cut file. The cuts of an idle cluster differ only in their times,
+// on which nothing but reports depends, so most of those are not worth a sync.
+func (f *follower) mustStore(cut *cluster.Cut) bool {
+	isSame := f.stored != nil && f.stored.Sealed == cut.Sealed && slices.Equal(f.stored.Positions, cut.Positions)
+	return !isSame || time.Since(f.storedAt) >= idleStoreInterval
+}
+
+// store writes the cut file.
+func (f *follower) store(cut *cluster.Cut) error {
+	f.stored = nil // after a failure, the file may hold either cut
+	if err := f.dir.write(cutFileName, cutFile{Raft: f.node.ID(), Cut: cut}); err != nil {
+		return err
+	}
+
+	f.stored = cut
+	f.storedAt = time.Now()
+	return nil
 }
 
 // log returns the Raft group of an open replica, or nil.

@@ -99,7 +99,7 @@ func (d directory) newPlan(r Request) (plan, error) {
 	case whole.saved:
 		return plan{Step: stepClear, Cut: whole.cut}, nil
 	}
-	return plan{Step: stepTruncate, Cut: whole.cut, HandedOver: r.planned()}, nil
+	return plan{Step: stepTruncate, Cut: whole.cut, HandedOver: r.handedOver}, nil
 }
 
 // checkEmpty returns an error unless the directory is empty or absent.
@@ -142,8 +142,7 @@ func (d directory) drill(to directory, p plan, changes DrillChanges) (report str
 	if report, err = to.carryOut(p, changes); err != nil {
 		return "", err
 	}
-	return report + fmt.Sprintf("This is a drill: the standby and its cluster go on. The copy's remote shovels and webhooks are stopped.\n"+
-		"Start it on free ports with: trivium serve --node-id %s --data %s\n", id.Node, to.path), nil
+	return report + "This is a drill: the standby and its cluster go on. The copy's remote shovels and webhooks are stopped.\n", nil
 }
 
 // carryOut records a plan, and runs its remaining steps.

@@ -219,7 +219,7 @@ func (s *Service) run(v *survey) {
 	defer cancel()
 
 	checks := []func(context.Context) []Problem{
-		s.ofDefinitions, s.ofAnonymousUser,
+		s.ofDefinitions, s.ofAnonymousUser, s.ofDrill,
 		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
 		s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 		s.ofPolicies, s.ofAttempts,

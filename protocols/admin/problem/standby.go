@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -15,6 +16,26 @@ func (s *Service) deleteDelay() time.Duration {
 		return 0
 	}
 	return s.broker.Node.TierStatus().Settings.DeleteDelay
+}
+
+// ofDrill warns for as long as the node runs on the copy that a drill has made.
+func (s *Service) ofDrill(context.Context) []Problem {
+	id := &s.broker.Node.Identity
+	if !id.Drill {
+		return nil
+	}
+
+	const message = "This node runs on a copy that `trivium promote --drill` has made. What it confirms never reaches the real cluster."
+	return []Problem{{
+		Kind:     Standby,
+		Severity: Warning,
+		Node:     id.Node,
+		Name:     "drill",
+		Title:    "This is a drill",
+		Message:  message,
+		Advice:   "Keep production clients away. When the drill is over, stop the node and delete its data directory.",
+		Public:   Text{message, askOperator},
+	}}
 }
 
 // standbyProblems returns the problems of the cluster's standby.
@@ -35,7 +56,8 @@ func standbyProblems(standby *kernel.StandbyStatus, deleteDelay time.Duration) (
 	if standby.Switch != "" {
 		add(Error, "switch", "The cluster is switching to its standby",
 			fmt.Sprintf("Publishers wait, because the switch to standby %s is in the state %q.", standby.Name, standby.Switch),
-			"Repeat `trivium promote` at the standby. Before the handover, `trivium promote --cancel` ends the switch.")
+			"A switch that is only sealed ends by itself within 25 s. After the handover, repeat `trivium promote` at the standby, "+
+				"or see `trivium recover --lift-fence` if the standby is lost.")
 		list[0].Public = Text{"Publishers wait, because the cluster is moving to another site.", askOperator}
 	}
 
@@ -60,7 +82,8 @@ func standbyProblems(standby *kernel.StandbyStatus, deleteDelay time.Duration) (
 	if len(standby.Warnings) > 0 {
 		add(Warning, "node", "The standby needs attention",
 			fmt.Sprintf("Standby %s reports: %s.", standby.Name, strings.Join(standby.Warnings, "; ")),
-			"Correct this on the standby's machine before a promotion depends on it.")
+			"Correct this on the standby's machine before a promotion depends on it. If it lacks disk space and cannot get more, "+
+				"remove it with `trivium cluster remove NODE` and start it with an empty data directory, which gives up its copy.")
 	}
 	return list
 }

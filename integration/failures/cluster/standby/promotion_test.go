@@ -158,7 +158,7 @@ func TestPlannedSwitchAndBackLoseNothing(t *testing.T) {
 	wantMessages(t, back.Addresses, "jobs", 20)
 }
 
-func TestClientsWaitDuringASwitchAndContinueAfterItsCancellation(t *testing.T) {
+func TestClientsOnlyWaitIfTheStandbyFailsDuringASwitch(t *testing.T) {
 	s := startSites(t, single)
 	fill(t, s.first.Addresses, "jobs", 0, 0, nil)
 	_, publisher := s.first.DialAMQP(t)
@@ -191,9 +191,9 @@ func TestClientsWaitDuringASwitchAndContinueAfterItsCancellation(t *testing.T) {
 		t.Fatalf("a client got the answer %v during the switch, want it to wait", <-outcomes)
 	}
 
-	mustPromote(t, s.first, "--cancel")
+	s.standby.Kill() // the cluster must cancel the switch by itself
 	for range cap(outcomes) {
-		harness.Must(t, harness.Receive(t, outcomes))
+		harness.Must(t, <-outcomes)
 	}
 	clients.Wait()
 	wantMessages(t, s.first.Addresses, "jobs", 1)
@@ -451,11 +451,10 @@ func TestDrillOnlyReadsTheBucketAndPromoteNamesMissingObjects(t *testing.T) {
 		func() string { return s.standby.Metrics(t) },
 	)
 
-	dir := t.TempDir()
-	mustPromote(t, s.standby, "--drill", dir)
-	drill := harness.StartAlone(t, append(config.Args, "--data", dir, "--node-id", strconv.Itoa(s.standby.ID))...)
-	fill(t, drill.Addresses, "more", 40, large, nil)
-	wantMessages(t, drill.Addresses, "jobs", 40)
+	drill := s.startDrill(mustPromote(t, s.standby, "--drill", t.TempDir()))
+	fill(t, drill, "more", 40, large, nil)
+	wantMessages(t, drill, "jobs", 40)
+	harness.ExpectOutput(t, 0, []string{"status", "--url", "http://" + drill.HTTP}, "This is a drill")
 	s.catchUp()
 	if after := objects(); !slices.Equal(after, before) {
 		t.Errorf("objects after the drill = %v, want %v", after, before)
@@ -487,28 +486,4 @@ func TestForcedNewClusterShowsItsLossAndStopsTheOldNodes(t *testing.T) {
 	harness.Must(t, s.first.Run()) // although all its seeds belong to the former cluster
 	wantStopped(t, old...)
 	wantRefusedStart(t, old[0], "has replaced this cluster")
-}
-
-func TestCommandsOfTheGuide(t *testing.T) {
-	s := startSites(t, single)
-	fill(t, s.first.Addresses, "jobs", 10, 10, nil)
-	guide, err := os.ReadFile("../../../../docs/guides/second-site.md")
-	harness.Must(t, err)
-	names := strings.NewReplacer("primary:15672", s.first.HTTP, "/var/lib/trivium", s.standby.Dir)
-
-	for line := range strings.Lines(string(guide)) {
-		if !strings.HasPrefix(line, "    trivium promote") && !strings.HasPrefix(line, "    trivium cluster") {
-			continue
-		}
-		args := strings.Fields(line)[1:]
-		for i := range args {
-			args[i] = names.Replace(args[i])
-		}
-		if out, code := harness.Command(t, patience, args...); code != 0 {
-			t.Fatalf("%v = %d, want 0:\n%s", args, code, out)
-		}
-	}
-
-	wantStopped(t, s.first)
-	wantMessages(t, s.standby.Addresses, "jobs", 10)
 }

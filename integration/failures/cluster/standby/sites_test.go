@@ -3,6 +3,7 @@ package standby
 
 import (
 	"errors"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -149,4 +150,22 @@ func wantMessages(t *testing.T, at harness.Addresses, queue string, want int) {
 func (s *sites) status() string {
 	out, _ := harness.Command(s.t, patience, "status", "--url", "http://"+s.first.HTTP)
 	return out
+}
+
+var drillCommand = regexp.MustCompile(`(?m)^  trivium (serve .+)$`)
+
+// startDrill runs the command in the output of a drill, with the standby's variables, and returns the node's addresses.
+func (s *sites) startDrill(output string) harness.Addresses {
+	find := func(pattern *regexp.Regexp) string {
+		match := pattern.FindStringSubmatch(output)
+		if match == nil {
+			s.t.Fatalf("output of the drill = %q, want a match of %v", output, pattern)
+		}
+		return match[1]
+	}
+
+	p := &harness.Process{Argv: []string{"sh", "-c", `exec "$0" ` + find(drillCommand), harness.Binary(s.t)}, Env: s.standby.Env}
+	p.KillOnCleanup(s.t)
+	harness.Must(s.t, p.Start())
+	return harness.Addresses{AMQP: find(regexp.MustCompile(`--amqp=(\S+)`)), HTTP: find(regexp.MustCompile(`--http=(\S+)`))}
 }
