@@ -44,8 +44,7 @@ func (s *site) path(n int, name string) string {
 	return filepath.Join(s.dir, fmt.Sprint("node", n), name)
 }
 
-// add writes the folders of nodes. Each gets a copy of its configuration with the test's paths and ports.
-// The node standbyID becomes a standby.
+// add writes the folders of nodes. The node standbyID becomes a standby.
 func (s *site) add(nodes ...int) {
 	args := []string{"config", "init", "--out", s.dir}
 	for _, n := range nodes {
@@ -55,7 +54,11 @@ func (s *site) add(nodes ...int) {
 		args = append(args, fmt.Sprintf("%d=127.0.0.%[1]d", n))
 	}
 	harness.ExpectOutput(s.t, 0, args)
+	s.configure(nodes...)
+}
 
+// configure gives the folders of nodes a copy of their configuration with the test's paths and ports.
+func (s *site) configure(nodes ...int) {
 	for _, n := range nodes {
 		pairs := []string{"/etc/trivium", s.path(n, ""), "/var/lib/trivium", s.path(n, "data")}
 		for standard, free := range s.ports {

@@ -37,6 +37,11 @@ type pair struct {
 func Start(t *testing.T) *Link {
 	address, err := ports.Reserve()
 	harness.Must(t, err)
+	return StartAt(t, address)
+}
+
+// StartAt is Start for a link that listens at the given address.
+func StartAt(t *testing.T, address string) *Link {
 	l := &Link{Address: address, passes: make(chan struct{})}
 	close(l.passes)
 
