@@ -48,8 +48,11 @@ func work(url, name string) error {
 		return err
 	}
 	go func() {
+		if firstJobTime, err := time.ParseDuration(os.Getenv("FIRST_JOB_TIME")); err == nil {
+			<-time.After(firstJobTime)
+		}
 		for job := range jobs {
-			fmt.Println("received", string(job.Body))
+			fmt.Println("received", strings.TrimSpace(string(job.Body)))
 			_ = job.Ack(false) // after a failure, the job is delivered again
 		}
 	}()

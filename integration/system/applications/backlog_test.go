@@ -153,20 +153,20 @@ func (p *process) wantJobsBeyondItsQueue(jobs []int64) {
 	}
 }
 
-// consumeWithoutPrefetch starts a worker whose heap is half as large as the backlog of its quorum queue.
+// consumeWithoutPrefetch starts a worker whose library buffers all that it is sent, and whose first job is slow.
 func consumeWithoutPrefetch(s *site) {
 	const (
-		heapBytes = 48 << 20
-		jobBytes  = 8 << 10
+		backlogBytes = 192 << 20
+		jobBytes     = 16 << 10
 	)
-	p := newProcess(s, application{name: "no-prefetch", command: "WorkerWithoutPrefetch.java", jobs: quorumQueue})
-	p.Argv = slices.Insert(p.Argv, slices.Index(p.Argv, "-cp"), fmt.Sprint("-Xmx", heapBytes), "-XX:+ExitOnOutOfMemoryError")
+	p := newProcess(s, application{name: "no-prefetch", command: goWorker, jobs: quorumQueue})
+	p.Env = append(p.Env, "FIRST_JOB_TIME=10s")
 	declareQueue(s, p.name, "jobs."+p.name, amqp.Table{"x-queue-type": "quorum"})
 	ch, disconnect, err := openAMQP(s.t.Context(), s.lastNode().AMQP)
 	harness.Must(s.t, err)
 	defer disconnect()
 
-	jobs := jobTimes(2 * heapBytes / jobBytes)
+	jobs := jobTimes(backlogBytes / jobBytes)
 	padding := bytes.Repeat([]byte(" "), jobBytes)
 	for i, job := range jobs {
 		message := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: append(fmt.Append(nil, job), padding...)}
@@ -180,6 +180,11 @@ func consumeWithoutPrefetch(s *site) {
 	harness.Must(s.t, p.Start())
 
 	p.wantJobs(jobs)
+	_, peak, ok := p.Memory()
+	s.t.Logf("the worker's peak memory is %d MiB", peak>>20)
+	if ok && peak >= backlogBytes {
+		s.t.Errorf("the worker's peak memory: got %d MiB, want less than the backlog of %d MiB", peak>>20, backlogBytes>>20)
+	}
 }
 
 // wantJobs waits until the application has printed all jobs, for as long as it makes progress.
