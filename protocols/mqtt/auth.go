@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/protocols/listener/rebinding"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -54,16 +55,12 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest, clientID str
 		})
 	case given:
 		c.identity, err = c.checkPassword(req, clientID)
-	case listener.Rebindable(c.net):
-		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "",
-			"credentials are required: the host name is not in mqtt.ws_origins")
 	default:
 		c.identity, err = c.server.node.Anonymous(ctx, c.server.defaultTenant, remote)
 	}
 
-	if err == nil && listener.Rebindable(c.net) && users.LoopbackOnly(c.identity.User) {
-		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User,
-			"may connect only from localhost: the host name is not in mqtt.ws_origins")
+	if err == nil {
+		err = rebinding.Check(c.net, c.identity, "mqtt.ws_origins")
 	}
 	return loginError(err, given)
 }
