@@ -9,7 +9,8 @@ CI_CLUSTER_TESTS := PromotedStandbyHasEveryKindOfState InterruptedPromotionLeave
 	InputPrecedesWillAndTakeover PublishAcrossDataGroups PublishDoesNotRecreateQueueDeletedOnAnotherNode \
 	SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
 CI_FOLLOWER_TESTS := RequeueKeepsOrder DeadLetterHops Overflow BindingsRoute TxPublish OutcomesOfPublishes OutcomesOfDeliveries \
-	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics
+	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics \
+	StompPy ReceiptsKeepTheOrderOfTheSends
 # These tests put an upper bound on real time, which no test of `make test` does.
 CI_TIMED_TESTS := KeepAlive SIGTERMDrains
 empty :=
@@ -26,7 +27,7 @@ test-ci: build clients ## the fast tests of the other packages, and a sample of 
 	$(MAKE) test-follower PACKAGES='$(filter-out %/mixed,$(PROTOCOL_PACKAGES))' RUN=$(subst $$,$$$$,$(call any_of,$(CI_FOLLOWER_TESTS)))
 
 # The tests of each protocol, and of what connects them.
-PROTOCOL_PACKAGES := $(addprefix ./integration/,protocols/amqp protocols/amqp10 protocols/mqtt protocols/kafka protocols/mixed)
+PROTOCOL_PACKAGES := $(addprefix ./integration/,protocols/amqp protocols/amqp10 protocols/mqtt protocols/kafka protocols/stomp protocols/mixed)
 
 .PHONY: test-follower
 test-follower: build ## the protocol tests, through a follower of three nodes; RUN selects tests
@@ -69,5 +70,5 @@ race-short: ## the part of `make race` that CI runs
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
-	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/mixed features/shovels features/routes)
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/stomp protocols/mixed features/shovels features/routes)
 	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -p 1 -timeout 30m ./integration/failures/cluster/... -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

@@ -6,7 +6,7 @@ clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 
 .PHONY: java test-java
 java: # downloads and compiles what test-java needs
-	sh integration/peers/java/install.sh kafka spring spring-amqp10 spring-stream
+	sh integration/peers/java/install.sh kafka spring spring-amqp10 spring-stomp spring-stream
 
 test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
 	$(USE_BIN) $(GO_TEST) -timeout 30m -run '$(RUN)' ./integration/peers/java -java
@@ -17,7 +17,8 @@ DIFFERENTIAL = $(USE_BIN) $(GO_TEST) -timeout 2h ./integration/peers/differentia
 test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2 and Kafka 4.4; PEER=rabbitmq or kafka selects one
 ifneq ($(PEER),kafka)
 	rabbitmq=$$(sh integration/peers/differential/install.sh) && $(DIFFERENTIAL) -run MatchRabbitMQ -parallel 100 -rabbitmq "$$rabbitmq" && \
-		$(subst integration/peers/differential,integration/protocols/amqp10,$(DIFFERENTIAL)) -run MatchRabbitMQ -parallel 16 -rabbitmq "$$rabbitmq"
+		$(subst integration/peers/differential,integration/protocols/amqp10,$(DIFFERENTIAL)) -run MatchRabbitMQ -parallel 16 -rabbitmq "$$rabbitmq" && \
+		$(USE_BIN) $(GO_TEST) ./integration/protocols/stomp -run MatchRabbitMQ -rabbitmq "$$rabbitmq"
 endif
 ifneq ($(PEER),rabbitmq)
 	kafka=$$(sh integration/peers/differential/kafka/install.sh) && $(DIFFERENTIAL) -run MatchKafka -parallel 16 -kafka "$$kafka"

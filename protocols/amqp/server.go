@@ -137,6 +137,9 @@ func newServer(cfg Config, b backend) *Server {
 	return s
 }
 
+// Budgets returns the budgets of Config.OutTotal and Config.InTotal, so that another protocol can share them.
+func (s *Server) Budgets() (*account.Pool, *account.Input) { return s.out, s.in }
+
 // Serve accepts connections from l and closes l on return. It returns nil after
 // Shutdown, or the first accept error. l must retry temporary errors itself, as
 // listener.Listener does.

@@ -1,7 +1,10 @@
-// Package flow implements the flow control that the adapters for AMQP 0-9-1 and AMQP 1.0 share. An Outbox buffers a
+// Package flow implements the flow control that the adapters for AMQP 0-9-1, AMQP 1.0 and STOMP share. An Outbox buffers a
 // connection's output, a Window keeps a consumer's credit within that buffer, an Input reads the socket, a Gate holds
 // publishes during an alarm or over a rate quota, and Bodies reserves the memory of messages that arrive in several
 // frames.
+//
+// A Conn combines these parts into a whole connection, for which an Adapter supplies the protocol. AMQP 1.0 and STOMP use
+// it. AMQP 0-9-1 has a connection of its own, because its close is a handshake.
 package flow
 
 import (

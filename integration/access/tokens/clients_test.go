@@ -59,6 +59,7 @@ var dialers = map[string]dialer{
 	"MQTT 5 AUTH":       dialMQTT5("OAUTHBEARER"),
 	"Kafka OAUTHBEARER": dialKafka("OAUTHBEARER"),
 	"Kafka PLAIN":       dialKafka("PLAIN"),
+	"STOMP":             dialSTOMP,
 	"HTTP bearer":       dialHTTP(bearer),
 	"HTTP basic":        dialHTTP(func(token string) string { return basic("", token) }),
 }

@@ -34,7 +34,7 @@ func start(t *testing.T, args ...string) (*oidctest.Issuer, *harness.Broker) {
 	slow.Skip(t)
 	t.Parallel()
 	p := oidctest.Start(t)
-	return p, harness.Start(t, append(issuerArgs(p.URL), args...)...)
+	return p, harness.StartSTOMP(t, append(issuerArgs(p.URL), args...)...)
 }
 
 func TestBadTokensAreRefusedOnEveryProtocol(t *testing.T) {
@@ -219,7 +219,7 @@ func TestProviderOutageAffectsNoOneElse(t *testing.T) {
 	p := oidctest.Start(t)
 
 	p.Down.Store(true)
-	b := harness.Start(t, issuerArgs(p.URL)...)
+	b := harness.StartSTOMP(t, issuerArgs(p.URL)...)
 	token := p.Token(permitted("jti", "1"))
 	b.DialAMQP(t)
 	if _, err := request(b.Addresses, bearer(token), "GET", "whoami", ""); err == nil || !strings.Contains(err.Error(), "503") {

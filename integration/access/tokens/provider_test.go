@@ -16,7 +16,7 @@ import (
 func startWithProvider(t *testing.T) (*harness.Provider, *harness.Broker) {
 	p := harness.NewProvider(t)
 	t.Parallel()
-	b := harness.Start(t, append(issuerArgs(p.URL), "--oidc-role-claims", "realm_access.roles",
+	b := harness.StartSTOMP(t, append(issuerArgs(p.URL), "--oidc-role-claims", "realm_access.roles",
 		"--oidc-client-id", "trivium-console", "--oidc-client-secret", "console-secret", "--oidc-login-label", "Example SSO")...)
 	p.Start("http://" + b.HTTP + "/")
 	return p, b

@@ -69,6 +69,7 @@ func TestExpiryEndsConnectionsUnlessRenewed(t *testing.T) {
 			"AMQP_0": "(320)",
 			"AMQP_1": "amqp:connection:forced",
 			"MQTT_5": "DISCONNECT 0x87",
+			"STOMP":  "CONNECTION_FORCED",
 		} {
 			if strings.Contains(t.Name(), protocol) && !strings.Contains(reason, want) {
 				t.Errorf("reason: got %q, want %q", reason, want)

@@ -25,6 +25,7 @@ want python3-flask /usr/bin/python3 -c 'import flask' # receives the webhook of 
 want python3-confluent-kafka /usr/bin/python3 -c 'import confluent_kafka'
 want python3-paho-mqtt /usr/bin/python3 -c 'import paho.mqtt.client'
 want python3-qpid-proton /usr/bin/python3 -c 'import proton'
+want python3-stomp /usr/bin/python3 -c 'import stomp'
 command -v node >/dev/null 2>&1 || missing="$missing nodejs npm"
 
 if [ -n "$missing" ]; then
@@ -52,7 +53,7 @@ if ! command -v minio >/dev/null 2>&1 && [ ! -x "$minio/bin/minio" ]; then
 fi
 
 if command -v npm >/dev/null 2>&1; then
-	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] && [ -d node_modules/rhea ] && [ -d node_modules/amqp-connection-manager ] ||
+	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] && [ -d node_modules/rhea ] && [ -d node_modules/amqp-connection-manager ] && [ -d node_modules/@stomp/stompjs ] ||
 		npm install --silent --no-audit --no-fund || echo "clients: npm install failed" >&2
 fi
 exit 0

@@ -11,8 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/ports"
 )
 
-// Addresses are where a node listens, host:port each. Its methods open clients.
-type Addresses struct{ AMQP, MQTT, Kafka, HTTP string }
+// Addresses are where a node listens, host:port each. Its methods open clients. STOMP is empty unless the test has turned
+// that listener on.
+type Addresses struct{ AMQP, MQTT, Kafka, STOMP, HTTP string }
 
 // Broker is one process of Trivium or of another broker, such as Mosquitto. It may be running, killed or stopped.
 type Broker struct {
@@ -65,6 +66,7 @@ func NewBroker(bin, dir string, args ...string) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
+	at.STOMP = stompAddress(args)
 	b := &Broker{Addresses: at, Dir: dir}
 	b.checked = true
 	b.Argv = append(serveCommand(bin, at, dir), args...)
@@ -108,9 +110,9 @@ func (b *Broker) Stop() int {
 
 // Shared is called from TestMain to run a package's tests against one broker, whose
 // addresses it stores in at. It returns the tests' exit code, or 1 if the broker did not
-// shut down cleanly.
-func Shared(m *testing.M, at *Addresses) int {
-	code, err := runWithSharedBroker(m, at)
+// shut down cleanly. args are extra arguments.
+func Shared(m *testing.M, at *Addresses, args ...string) int {
+	code, err := runWithSharedBroker(m, at, args)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return max(code, 1)
@@ -118,7 +120,7 @@ func Shared(m *testing.M, at *Addresses) int {
 	return code
 }
 
-func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
+func runWithSharedBroker(m *testing.M, at *Addresses, args []string) (code int, err error) {
 	dir, err := os.MkdirTemp("", "trivium-shared-")
 	if err != nil {
 		return 0, err
@@ -128,7 +130,7 @@ func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	p, err := NewBroker(bin, filepath.Join(dir, "data"))
+	p, err := NewBroker(bin, filepath.Join(dir, "data"), args...)
 	if err != nil {
 		return 0, err
 	}
@@ -138,7 +140,7 @@ func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 	var others peers
 	defer func() { err = errors.Join(err, others.end()) }()
 	if ThroughFollower() {
-		others, err = p.startWithPeers(dir, nil)
+		others, err = p.startWithPeers(dir, args)
 	} else {
 		err = p.Start()
 	}

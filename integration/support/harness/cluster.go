@@ -32,6 +32,7 @@ type ClusterConfig struct {
 	ClockSteps   bool // with Faults, run FaultyBinary, which can also step its clock but takes minutes to build
 	LoseUnsynced bool // with Faults, a kill discards unsynced writes
 	Guest        bool // guest is the administrator, not ClusterUser; not with Network
+	STOMP        bool // turn on the STOMP listener
 	// DataGroups sets cluster.data_groups; 0 means at least one per node. With 1, Cluster.Leader
 	// leads every queue, topic and session.
 	DataGroups int
@@ -184,9 +185,17 @@ func (n *Node) assignAddresses() error {
 		host := net.Host(n.ID) + ":"
 		n.Addresses = Addresses{AMQP: host + "5672", MQTT: host + "1883", Kafka: host + "9092", HTTP: host + "15672"}
 		n.Peers = host + "7420"
+		if n.cluster.config.STOMP {
+			n.STOMP = host + "61613"
+		}
 		return nil
 	}
-	for _, addr := range []*string{&n.AMQP, &n.MQTT, &n.Kafka, &n.HTTP, &n.Peers} {
+
+	listeners := []*string{&n.AMQP, &n.MQTT, &n.Kafka, &n.HTTP, &n.Peers}
+	if n.cluster.config.STOMP {
+		listeners = append(listeners, &n.STOMP)
+	}
+	for _, addr := range listeners {
 		var err error
 		if *addr, err = ports.Reserve(); err != nil {
 			return err
@@ -203,6 +212,9 @@ func (n *Node) Run() error {
 	argv := serveCommand(n.Binary, n.Addresses, n.Dir)
 	if n.ID != 1 || n.began.Load() { // without an ID, the first node bootstraps immediately
 		argv = append(argv, "--node-id", strconv.Itoa(n.ID))
+	}
+	if n.STOMP != "" {
+		argv = append(argv, stompFlag, n.STOMP)
 	}
 	argv = append(argv, n.peerArguments()...)
 	argv = slices.Concat(argv, n.cluster.config.Args, n.Args)

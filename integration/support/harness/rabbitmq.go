@@ -21,6 +21,7 @@ type RabbitMQConfig struct {
 	Nodes      int
 	Network    bool     // each node in a namespace of its own, with ClusterUser in place of guest; needs root
 	MQTT       bool     // enable the MQTT plugin
+	STOMP      bool     // enable the STOMP plugin
 	Management bool     // enable the HTTP API
 	Statistics bool     // let the HTTP API have statistics, without which RabbitMQ 3 reports no effective policies
 	Plugins    []string // further plugins to enable
@@ -115,6 +116,12 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 		listeners = append(listeners, n.MQTT)
 		plugins = append(plugins, "rabbitmq_mqtt")
 		settings = append(settings, "mqtt.listeners.tcp.1 = "+n.MQTT)
+	}
+	if c.config.STOMP {
+		n.STOMP, _ = c.listener(n.id)
+		listeners = append(listeners, n.STOMP)
+		plugins = append(plugins, "rabbitmq_stomp")
+		settings = append(settings, "stomp.listeners.tcp.1 = "+n.STOMP)
 	}
 	if c.config.Management {
 		var port string
