@@ -5136,7 +5136,7 @@ components:
         consumer_timeout: {type: integer, format: int64, description: milliseconds; 0 if there is none}
         exclusive: {type: boolean}
         prefetch_count: {type: integer}
-        protocol: {type: string, description: 'amqp, amqp10, mqtt or kafka; not in RabbitMQ'}
+        protocol: {type: string, description: 'amqp, amqp10, mqtt, kafka or stomp; not in RabbitMQ'}
         queue: {$ref: '#/components/schemas/ResourceName'}
     ConsumerList:
       oneOf:

@@ -49,7 +49,7 @@ const (
 
 // Listener describes a listening socket for /api/overview.
 type Listener struct {
-	Protocol string // "amqp", "mqtt", "kafka", "http"
+	Protocol string // "amqp", "mqtt", "kafka", "stomp", "http"
 	Address  net.Addr
 	// Advertised is the HOST:PORT at which clients are told to reach the socket, or empty.
 	Advertised string

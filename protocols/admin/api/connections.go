@@ -220,7 +220,7 @@ type Consumer struct {
 	Active      bool           `json:"active"`
 	Activity    string         `json:"activity_status"` // "unknown" if the queue is down
 	Arguments   map[string]any `json:"arguments"`
-	Protocol    string         `json:"protocol"` // amqp, amqp10, mqtt or kafka; not in RabbitMQ
+	Protocol    string         `json:"protocol"` // amqp, amqp10, mqtt, kafka or stomp; not in RabbitMQ
 }
 
 // ChannelRef identifies a consumer's channel.

@@ -56,7 +56,14 @@ export function retention({ retention_ms: ms, compacted }) {
   return ms < 0 ? "Unlimited" : duration(ms);
 }
 
-export const protocolNames = { amqp: "AMQP", amqp10: "AMQP 1.0", mqtt: "MQTT", kafka: "Kafka", http: "HTTP" };
+export const protocolNames = {
+  amqp: "AMQP",
+  amqp10: "AMQP 1.0",
+  mqtt: "MQTT",
+  kafka: "Kafka",
+  stomp: "STOMP",
+  http: "HTTP",
+};
 
 /** Returns the bytes of a message from the API. */
 export function payloadBytes({ payload, payload_encoding }) {

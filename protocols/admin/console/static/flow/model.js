@@ -392,7 +392,7 @@ class Builder {
       if (node.kind === "topic") this.connect(this.publishers("kafka"), node.id, "possible");
     }
 
-    const senders = ["amqp", "amqp10", "http"].filter((protocol) => protocol === "amqp" || active.has(protocol));
+    const senders = ["amqp", ...["amqp10", "stomp", "http"].filter((protocol) => active.has(protocol))];
     const isEntry = (node) =>
       node.kind === "exchange" && node.name !== "amq.topic" && !this.exchanges.get(node.name)?.internal;
     for (const node of [...this.nodes.values()].filter(
@@ -400,7 +400,11 @@ class Builder {
     )) {
       senders.forEach((protocol) => this.connect(this.publishers(protocol), node.id, "possible"));
     }
-    if (this.nodes.has(exchangeID("amq.topic"))) this.connect(this.publishers("mqtt"), exchangeID("amq.topic"));
+
+    const topics = exchangeID("amq.topic");
+    if (!this.nodes.has(topics)) return;
+    this.connect(this.publishers("mqtt"), topics);
+    if (active.has("stomp")) this.connect(this.publishers("stomp"), topics, "possible");
   }
 
   addProblems() {

@@ -210,7 +210,7 @@ export function Cluster() {
     {
       title: "Protocol",
       cell: (l) =>
-        html`<${Badge} tone=${["amqp", "mqtt", "kafka"].find((name) => l.protocol.includes(name))}>${l.protocol}<//>`,
+        html`<${Badge} tone=${["amqp", "mqtt", "kafka", "stomp"].find((name) => l.protocol.includes(name))}>${l.protocol}<//>`,
     },
     { title: "Address", cell: (l) => l.ip_address },
     { title: "Port", cell: (l) => l.port },

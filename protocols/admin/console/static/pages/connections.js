@@ -68,7 +68,7 @@ export function Connections() {
     },
   ];
   return html`
-    <${Page} title="Connections" description="AMQP, MQTT and Kafka clients on all nodes.">
+    <${Page} title="Connections" description="The clients of all protocols, on all nodes.">
       <${List} url=${vhost ? path`vhosts/${vhost}/connections` : "connections"} noun="connections" icon="plug"
         searchParameter="search" columns=${columns} />
     <//>`;

@@ -10,6 +10,10 @@ const listenerTitles = {
   "mqtt/ssl": "MQTT with TLS",
   kafka: "Kafka",
   "kafka/ssl": "Kafka with TLS",
+  stomp: "STOMP",
+  "stomp/ssl": "STOMP with TLS",
+  "http/web-stomp": "STOMP over WebSocket",
+  "https/web-stomp": "STOMP over secure WebSocket",
 };
 
 // They are those of the README.

@@ -189,7 +189,7 @@ function Groups({ log, exclusive }) {
         log.state === "down"
           ? html`<${Empty} title="The leader is not available" />`
           : groups.length === 0
-            ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>`
+            ? html`<${Empty} icon="users-round" title="No consumers">The consumers of all protocols appear here.<//>`
             : html`
         <${Scroller}>
           <table class="table groups">

@@ -28,7 +28,7 @@ const depthSeries = [
   { label: "Unacknowledged", color: "warn", value: (point) => point.messages_unacknowledged },
 ];
 
-function byProtocol(field, protocols = ["amqp", "amqp10", "mqtt", "kafka"]) {
+function byProtocol(field, protocols) {
   return protocols.map((name) => ({
     label: protocolNames[name],
     color: name,
@@ -45,12 +45,14 @@ function BrokerCharts({ seconds }) {
     return known.current;
   }, []);
   const common = { points, seconds };
+  const protocols = ["amqp", "amqp10", "mqtt", "kafka"];
+  if (points.some((point) => point.protocols.stomp)) protocols.push("stomp"); // it is off by default
   return html`
     <div class="columns">
-      <${Chart} title="Published" series=${byProtocol("publish_rate", ["amqp", "amqp10", "mqtt", "kafka", "http"])} format=${rate} ...${common} />
-      <${Chart} title="Delivered" series=${byProtocol("deliver_rate")} format=${rate} ...${common} />
+      <${Chart} title="Published" series=${byProtocol("publish_rate", [...protocols, "http"])} format=${rate} ...${common} />
+      <${Chart} title="Delivered" series=${byProtocol("deliver_rate", protocols)} format=${rate} ...${common} />
       <${Chart} title="Queued messages" series=${depthSeries} ...${common} />
-      <${Chart} title="Connections" series=${byProtocol("connections")} ...${common} />
+      <${Chart} title="Connections" series=${byProtocol("connections", protocols)} ...${common} />
     </div>`;
 }
 
