@@ -75,7 +75,8 @@ func TestImageNamesItsUserIfTheVolumeIsUnwritable(t *testing.T) {
 
 func TestComposeRunsACluster(t *testing.T) {
 	needImage(t)
-	const compose = "TRIVIUM_ADMIN_PASSWORD=first docker-compose --file " + deployDir + "/docker/compose.yaml"
+	const compose = "TRIVIUM_ADMIN_PASSWORD=first docker-compose --file " + deployDir + "/docker/compose.yaml" +
+		" --file " + deployDir + "/docker/compose.stomp.yaml"
 	const up = compose + " up --no-build --wait"
 	cleanUp(t, compose+" ps --all; "+compose+" logs --tail 30",
 		compose+" down --volumes; systemctl stop podman.socket podman.service")
@@ -85,6 +86,7 @@ func TestComposeRunsACluster(t *testing.T) {
 		at := func(port int) string { return fmt.Sprint("127.0.0.1:", port+i) }
 		nodes = append(nodes, harness.Addresses{AMQP: at(5672), MQTT: at(1883), Kafka: at(9092), HTTP: at(15672)})
 		sh(t, "/share/src/trivium health --url http://%s", nodes[i].HTTP)
+		sh(t, "podman exec trivium-node%d-1 trivium config show | grep 0.0.0.0:61613", i+1)
 		keys := sh(t, "cd /proc/$(podman inspect --format '{{.State.Pid}}' trivium-node%d-1)/root; grep -rl 'PRIVATE KEY' etc var", i+1)
 		if want := fmt.Sprintf("etc/trivium/certs/%d-key.pem", i+1); keys != want {
 			t.Errorf("keys of node %d: got %q, want only %s", i+1, keys, want)

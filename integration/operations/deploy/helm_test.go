@@ -40,7 +40,7 @@ objectStore: {bucket: backups, endpoint: "http://minio:9000"}
 serviceAccountName: s3
 backup: {interval: 6h}
 tieredStorage: {enabled: true}
-config: {backlog: {age: 7d}}`, plain, []string{"6h"}},
+config: {mqtt: {max_backlog_age: 7d}}`, plain, []string{"6h"}},
 		{"TLS only", exposed + `
 replicas: 5
 tls: {existingSecret: server, only: true}
@@ -52,6 +52,13 @@ config:
   amqp: {listen: off}
   mqtt: {tls_listen: off, ws_listen: "0.0.0.0:8083", client_auth: off}
   http: {listen: "127.0.0.1:15672"}`, "amqps https kafka kafka-tls mqtt mqtt-ws", nil},
+		{"STOMP", exposed + `
+tls: {existingSecret: server}
+stomp: {enabled: true, origins: [https://app.example.com]}`,
+			"amqp amqps http https kafka kafka-tls mqtt mqtts stomp stomp-ws stomp-wss stomps", []string{"https://app.example.com"}},
+		{"STOMP with TLS only", `
+tls: {existingSecret: server, only: true}
+stomp: {enabled: true}`, "amqps https kafka-tls mqtts stomp-wss stomps", nil},
 		{"own files", `
 zones: {enabled: true}
 definitions: {existingSecret: own}

@@ -3,6 +3,7 @@
 #   TRIVIUM_ADMIN_PASSWORD=secret docker compose -f cmd/trivium/deploy/docker/compose.yaml up --build --wait
 #
 # Kafka clients in other containers use node1:9092, and those on the host localhost:9092.
+# compose.stomp.yaml adds STOMP.
 name: trivium
 
 x-node: &node

@@ -14,3 +14,10 @@ node:
 #   listen: 0.0.0.0:9092
 # http:
 #   listen: 0.0.0.0:15672
+
+# STOMP is off by default. List the web pages that may connect over WebSocket in ws_origins.
+#
+# stomp:
+#   listen: 0.0.0.0:61613
+#   ws_listen: 0.0.0.0:15674
+#   ws_origins: [https://app.example.com]

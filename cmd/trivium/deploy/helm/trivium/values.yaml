@@ -29,6 +29,12 @@ tls:
   # Turn all plain listeners off. To turn off one, set for example config.amqp.listen to off.
   only: false
 
+stomp:
+  # Serve STOMP on 61613 and over WebSocket on 15674. With tls.existingSecret, 61614 and 15673 do the same with TLS.
+  enabled: false
+  # The web pages that may connect, such as https://app.example.com.
+  origins: []
+
 # Definitions that are imported at startup. Set one of the two.
 definitions:
   # The file's text, as from --set-file definitions.json=FILE. A change restarts the pods.
@@ -79,7 +85,7 @@ config:
     format: json
 
 service:
-  # LoadBalancer and NodePort expose every listener that is on: AMQP, MQTT, Kafka, and the HTTP API with the console
+  # LoadBalancer and NodePort expose every listener that is on: AMQP, MQTT, Kafka, STOMP, and the HTTP API with the console
   # and the metrics. The plain listeners are among them, and carry passwords unencrypted, unless tls.only is set.
   # To expose only some ports, keep ClusterIP and add a Service of your own.
   # Kafka clients outside Kubernetes also need externalKafka.
@@ -109,7 +115,7 @@ ingress:
 networkPolicy:
   # Only the nodes may then connect to the cluster port.
   enabled: false
-  # The NetworkPolicy peers that may connect to AMQP, MQTT and Kafka. Empty allows all.
+  # The NetworkPolicy peers that may connect to AMQP, MQTT, Kafka and STOMP. Empty allows all.
   clients: []
   # The same for the HTTP ports. Include Prometheus and the Ingress controller.
   http: []
