@@ -71,6 +71,9 @@ func (s *Store) Commit(b *Batch) error {
 	s.write.Lock()
 	defer s.write.Unlock()
 
+	if s.broken {
+		return fmt.Errorf("kv: commit: %w", errBroken)
+	}
 	if err := s.CheckSpace(b.Size()); err != nil {
 		return err
 	}
@@ -156,6 +159,7 @@ func (tx *txn) track(key []byte, id blobID) {
 
 func (tx *txn) commit() error {
 	if err := tx.Commit(); err != nil {
+		tx.store.broken = tx.store.isBroken()
 		return err
 	}
 	for _, c := range tx.changes {
