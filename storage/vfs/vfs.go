@@ -57,7 +57,7 @@ type FS interface {
 	Size(name string) (int64, error)
 
 	// Free returns the bytes that this process can still allocate on the volume of dir,
-	// or math.MaxInt64 if unknown.
+	// or math.MaxInt64 if unknown. It is 0 if the volume has run out of inodes.
 	Free(dir string) (int64, error)
 
 	// Capacity returns the total size of the volume of dir in bytes, or math.MaxInt64 if
