@@ -127,8 +127,12 @@ func (v *view) diskBytes(group uint32) (most int64) {
 }
 
 // disk returns the volume of a node's data directory, which is unknown if the node is unreachable.
-func (v *view) disk(raftID string) placement.Disk {
-	i := v.infos[raftID]
+func (v *view) disk(raftID string) placement.Disk { return diskOf(v.infos[raftID]) }
+
+// PeerDisk returns the disk of a peer as of its last report, however old that is. It is zero if there is no report.
+func (mgr *Manager) PeerDisk(raftID string) placement.Disk { return diskOf(mgr.peers.get(raftID).info) }
+
+func diskOf(i *Info) placement.Disk {
 	return placement.Disk{Size: i.GetDiskSize(), Free: i.GetDiskFree(), Floor: i.GetDiskFloor()}
 }
 

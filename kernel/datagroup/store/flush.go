@@ -75,6 +75,15 @@ func (rep *Replica) keptLogBytes() int64 {
 	return rep.cfg.WAL.Bytes(rep.snapshots.Kept()[0].Manifest.Index+1, math.MaxUint64)
 }
 
+// CheckpointBytes estimates the free disk space that the next checkpoint needs. Deleted records leave the disk only after it.
+func (rep *Replica) CheckpointBytes() int64 {
+	bytes := flushSize(rep.fsm)
+	if rep.snapshots.Failing() && rep.snapshots.Pending() { // such a flush also writes the records deleted since it began
+		bytes = rep.keptLogBytes()
+	}
+	return bytes + rep.disk.floor/checkpointShare
+}
+
 func (rep *Replica) shrinkLog() {
 	if !rep.disk.low.Load() {
 		return
