@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/metasvc/catalogpb"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // clientSampleAge is how long the samples of connections and channels are kept. Only queries
@@ -196,6 +197,13 @@ func (s *processServer) Node(context.Context, *kernelpb.Empty) (*statuspb.NodeFi
 	}
 
 	alarms := s.s.cfg.Node.Alarms.Load()
+	if alarms.LowDisk.On {
+		dir, size, _ := s.s.cfg.Node.DiskUsage()
+		figures.DiskSize = size
+		figures.DiskOwn = vfs.Used(dir)
+		figures.DiskToFree = s.s.cfg.Node.BytesToFree()
+	}
+
 	figures.AlarmsSince = map[string]int64{}
 	for resource, state := range map[string]alarm.State{
 		"memory":   alarms.Memory,
