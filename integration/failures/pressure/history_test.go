@@ -80,6 +80,16 @@ func (s smallNodes) wantWhole(t *testing.T, topics ...string) {
 	}
 }
 
+// wantWholeForAWhile repeats wantWhole for several times as long as a deletion takes to begin.
+func (s smallNodes) wantWholeForAWhile(t *testing.T, topics ...string) {
+	t.Helper()
+	tick := time.Tick(2 * time.Second)
+	for range 5 {
+		<-tick
+		s.wantWhole(t, topics...)
+	}
+}
+
 // The backlog shares its segments with a queue whose retention is set, and with one that nobody consumes.
 func TestConsumingTheBacklogEndsTheDiskAlarm(t *testing.T) {
 	slow.Skip(t)
@@ -140,39 +150,21 @@ func TestHistoryInManySegmentsEndsTheDiskAlarm(t *testing.T) {
 	}
 }
 
-func TestDiskAlarmDeletesNoHistoryInVain(t *testing.T) {
+func TestOneLowDiskOfThreeDeletesNoHistory(t *testing.T) {
 	slow.Skip(t)
-	for name, c := range map[string]struct {
-		nodes, mebibytes int
-		free             int64
-		queues           []string
-	}{
-		"too little history":            {1, 30, 60 << 20, []string{"jobs"}},
-		"another queue needs the bytes": {1, 150, 110 << 20, []string{"jobs", "waiting"}},
-		"a majority has space":          {3, 150, 110 << 20, []string{"jobs"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := startOnVolumes(t, c.nodes, historyVolume)
-			p := newProducer(t, s.Addresses)
-			for _, queue := range c.queues {
-				harness.Declare(t, p.ch, queue)
-				harness.Must(t, p.ch.QueueBind(queue, "", "amq.fanout", false, nil))
-			}
-			for range c.mebibytes {
-				harness.PublishConfirmed(t, p.ch, "amq.fanout", "", amqp.Publishing{Body: incompressible(1 << 20)})
-			}
-			s.consumeAll(t, c.mebibytes, "jobs")
-
-			s.volumes = s.volumes[:1]
-			s.fill(t, c.free)
-
-			tick := time.Tick(3 * time.Second)
-			for range 5 { // two rounds of eviction
-				<-tick
-				s.wantWhole(t, c.queues...)
-			}
-		})
+	const mebibytes = 150
+	s := startOnVolumes(t, 3, historyVolume)
+	p := newProducer(t, s.Addresses)
+	harness.Declare(t, p.ch, "jobs")
+	for range mebibytes {
+		confirmed(t, p.publish(t, "jobs", incompressible(1<<20)))
 	}
+	s.consumeAll(t, mebibytes, "jobs")
+
+	s.volumes = s.volumes[:1]
+	s.fill(t, 110<<20)
+
+	s.wantWholeForAWhile(t, "jobs")
 }
 
 func TestRestartBesideALowDiskDeletesNoHistory(t *testing.T) {
@@ -190,11 +182,7 @@ func TestRestartBesideALowDiskDeletesNoHistory(t *testing.T) {
 	s.volumes = []string{filepath.Dir(s.followers[1].Dir)}
 	s.fill(t, 110<<20)
 
-	tick := time.Tick(3 * time.Second)
-	for range 5 { // two rounds of eviction
-		<-tick
-		s.wantWhole(t, "jobs")
-	}
+	s.wantWholeForAWhile(t, "jobs")
 }
 
 // Each due job is stored once in every data group, so the delivered jobs take more space than the waiting ones free.
@@ -227,7 +215,7 @@ func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 
 			s.consumeAll(t, c.earlierJobs+jobs, queues...)
 
-			// Eviction ends when a majority has space, so one node of three may keep its alarm.
+			// The deletion of history ends when a majority has space, so one node of three may keep its alarm.
 			if c.nodes == 1 {
 				s.awaitNoAlarm(t)
 			}

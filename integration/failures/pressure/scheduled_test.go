@@ -31,10 +31,14 @@ func startOnVolumes(t *testing.T, count int, size string) smallNodes {
 	return startWithGroups(t, count, 1, size)
 }
 
-func startWithGroups(t *testing.T, count, groups int, size string) (s smallNodes) {
+func startWithGroups(t *testing.T, count, groups int, size string) smallNodes {
+	return startOnMounts(t, count, groups, func() string { return smallVolume(t, size) })
+}
+
+func startOnMounts(t *testing.T, count, groups int, mount func() (dir string)) (s smallNodes) {
 	config := harness.ClusterConfig{Nodes: count, Guest: true, DataGroups: groups, Args: []string{"--disk-low", "192MiB"}}
 	for i := range count {
-		s.volumes = append(s.volumes, smallVolume(t, size))
+		s.volumes = append(s.volumes, mount())
 		config.Dirs = append(config.Dirs, filepath.Join(s.volumes[i], "data"))
 	}
 	if count == 1 {

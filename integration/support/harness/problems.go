@@ -8,7 +8,7 @@ import (
 )
 
 // Problem is an element of the list that `trivium status` prints.
-type Problem struct{ Severity, Kind, Object, Title, Message string }
+type Problem struct{ Severity, Kind, Object, Title, Message, Advice string }
 
 // Problems returns the problems that the node lists.
 func (a API) Problems() (list []Problem, err error) {
