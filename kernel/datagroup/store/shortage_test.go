@@ -127,6 +127,8 @@ func TestShortageDeletesOnlyTheHistoryThatItMust(t *testing.T) {
 			g, volume := openOnSharedVolume(t)
 			kept := makeHistory(t, g, 1, 1, 100, kernel.Retention{Age: kernel.RetainDay.Age})
 			history := makeHistory(t, g, 2, c.queues, records, kernel.RetainDay)
+			_, err := g.Checkpoint(soon(t)) // a running flush would change the free space
+			must(t, err)
 
 			volume.leave(c.free)
 			runTicks(t, g)
@@ -168,7 +170,8 @@ func TestShortageDeletesHistoryBehindAnUnsettledRecordOnce(t *testing.T) {
 	join(t, g, id, kernel.ConsumerOptions{}, held).Credit(1)
 	held.wait(t, 1)
 	consume(t, g, id, records-1)
-	g.CommitAcks(soon(t))
+	_, err := g.Checkpoint(soon(t))
+	must(t, err)
 
 	volume.leave(floor)
 	runTicks(t, g)
