@@ -143,7 +143,7 @@ func TestFirstNodeOfAGrownClusterIsReplacedWithoutASecondCluster(t *testing.T) {
 	s.await(1, "kept", "queue", "list")
 }
 
-func TestOnlyAChangedSettingResetsTheAdministratorsPassword(t *testing.T) {
+func TestOnlyANewPasswordResetsTheAdministratorOfACluster(t *testing.T) {
 	const warning = "did not apply admin.password"
 	s := newSite(t)
 	s.grow()
@@ -167,6 +167,14 @@ func TestOnlyAChangedSettingResetsTheAdministratorsPassword(t *testing.T) {
 	wait.Contains(t, "the log of a node with the old password", warning, s.nodes[1].Output)
 
 	s.await(1, "change that setting too", "user", "password", "admin", "third")
+	s.start(2)
+	wantPassword(2, "third")
+
+	// A file that is updated and then superseded before the node's next start must not take effect.
+	s.await(1, "", "user", "password", "admin", "leaked")
+	wantPassword(1, "leaked")
+	s.write(s.path(2, "admin-password"), "leaked")
+	s.await(1, "", "user", "password", "admin", "third")
 	s.start(2)
 	wantPassword(2, "third")
 
