@@ -107,23 +107,24 @@ func (c *httpCaller) importFile(req *api.ImportRequest, f *definitions.File) err
 	if p.Overflowed() {
 		return rest.BadRequest("too many problems to list: " + p.Refusal().Error())
 	}
+
+	isRefused := len(report.Problems) > 0 && !req.SkipUnsupported
+	if req.KeepMessages && !isRefused {
+		if err := refuseLosses(p.Losses(c.ctx)...); err != nil {
+			return err
+		}
+	}
 	if req.DryRun {
 		return c.Respond(&report)
 	}
 
-	if len(report.Problems) > 0 && !req.SkipUnsupported {
+	if isRefused {
 		rest.WriteJSON(c.w, http.StatusBadRequest, api.Error{
 			Kind:     "bad_request",
 			Reason:   report.Refusal().Error(),
 			Problems: report.Problems,
 		})
 		return nil
-	}
-
-	if req.KeepMessages {
-		if err := refuseLosses(p.Losses(c.ctx)...); err != nil {
-			return err
-		}
 	}
 
 	if err := c.withoutTimeout(p.Apply); err != nil {

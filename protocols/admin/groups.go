@@ -160,8 +160,8 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 		return api.NoContent{}, err
 	}
 
-	if req.KeepMessages && (req.Body.Discard || to.Kind == kernel.AtEnd) {
-		return api.NoContent{}, rest.BadRequest("keep_messages cannot be combined with discard, or with a move to the end")
+	if req.KeepMessages && req.Body.Discard {
+		return api.NoContent{}, rest.BadRequest("keep_messages cannot be combined with discard")
 	}
 
 	audited := fields{"to": string(req.Body.To)}
@@ -175,6 +175,9 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 		vhost, name := req.VHost, req.Name
 		isKafka := req.Body.Kind == "kafka" || req.Body.Topic != ""
 		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
+			if req.KeepMessages && to.Kind == kernel.AtEnd {
+				return rest.BadRequest("keep_messages cannot be combined with moving a queue or share group to the end")
+			}
 			res, err = conn.RewindGroup(c.ctx, name, to, req.Body.Discard)
 			return err
 		}

@@ -113,7 +113,7 @@ func TestLowerLimitsAskOnlyIfStoredMessagesExceedThem(t *testing.T) {
 	harness.Must(t, kadm.NewClient(b.DialKafka(t)).CommitAllOffsets(t.Context(), "readers", offsets))
 
 	file := filepath.Join(t.TempDir(), "definitions.json")
-	policies := `{"policies": [{"vhost": "/", "name": "p", "pattern": "jobs", "definition": {"max-length": 1}}]}`
+	policies := `{"policies": [{"vhost": "/", "name": "p", "pattern": "jobs", "priority": 2, "definition": {"max-length": 1}}]}`
 	harness.Must(t, os.WriteFile(file, []byte(policies), 0o600))
 
 	// Each step sees what the earlier ones have left. One without an answer must not ask.
@@ -123,14 +123,19 @@ func TestLowerLimitsAskOnlyIfStoredMessagesExceedThem(t *testing.T) {
 		{`policy set p jobs '{"max-length-bytes": 4}'`, "n", "beyond 4 of"},
 		{`policy set p jobs '{"expires": 1000}'`, "n", "would expire"},
 		{"definitions import '" + file + "'", "n", "would drop 4 of 5"},
+		{`policy set p jobs '{"max-length": 2}' --dry-run`, "", "would drop 3 of 5"},
+		{"definitions import --dry-run '" + file + "'", "", "would drop 4 of 5"},
+		{"definitions diff '" + file + "'", "", "would drop 4 of 5"},
+		{"definitions apply '" + file + "' </dev/null", "", "nothing was changed"},
 		{`policy set p jobs '{"max-length": 2, "overflow": "reject-publish"}'`, "", "Set policy"},
 		{`policy set p jobs '{"message-ttl": 1, "retention-age": 0}'`, "", "Set policy"},
 		{`policy set p jobs '{"max-length": 5}' --priority 1`, "", "Set policy"},
 		{`policy set fallback jobs '{"max-length": 4}'`, "", "Set policy"},
 		{"policy delete p", "n", "would drop 1 of 5"},
 		{"policy delete p", "y", "Deleted policy"},
-		{`policy set fallback jobs '{"max-length": 3}' --yes`, "", "Set policy"},
-		{`policy set fallback jobs '{"max-length": 2}' </dev/null`, "", "Set policy"},
+		{`policy set fallback jobs '{"max-length": 3}' --yes`, "", "would drop 1 of 4"},
+		{`policy set fallback jobs '{"max-length": 2}' </dev/null`, "", "would drop 1 of 3"},
+		{"definitions import - <'" + file + "'", "", "would drop 1 of 2"},
 
 		{"topic alter events.log --retention 1ms", "n", "up to 5 of its records"},
 		{"topic alter events.log --config retention.bytes=10", "n", "lower size limit"},
@@ -144,7 +149,9 @@ func TestLowerLimitsAskOnlyIfStoredMessagesExceedThem(t *testing.T) {
 		{"group rewind readers 3", "n", "would skip 2 of its unread records"},
 		{"group rewind readers 3", "y", "has skipped 2 records"},
 		{"group rewind readers start", "", "brings back 3 records"},
-		{"group rewind readers end", "", "has skipped 5 records"},
+		{"group rewind readers end", "n", "would skip 5 of its unread records"},
+		{"group rewind readers end </dev/null", "", "has skipped 5 records"},
+		{"group rewind jobs end", "", "has discarded 1 message"},
 
 		{"queue create full --argument x-max-length=0 --argument x-overflow=reject-publish", "", "Created queue"},
 		{"route set r events.log full --exchange '' --from-beginning", "", "Set route"},

@@ -25,6 +25,8 @@ type Comparison struct {
 	Unlisted []Unlisted `json:"unlisted"`
 	// Stops are the objects whose owners will lack a right that they need.
 	Stops []Problem `json:"stops,omitempty"`
+	// Losses name each queue and topic whose stored messages a lower limit would discard, with their present number.
+	Losses []string `json:"losses,omitempty"`
 	// Confirmation is set if a change has a risk. Applying the changes then needs this value.
 	Confirmation string `json:"confirmation,omitempty"`
 }

@@ -3,6 +3,7 @@ package definitions
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -20,7 +21,8 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 		return
 	}
 
-	planned := c.plannedCatalog(plan)
+	draft := c.draft(plan)
+	planned := draft.Planned(c.b.Topology, c.b.Authenticators(), c.options.Stored)
 	for i := range c.Changes {
 		change := &c.Changes[i]
 		if lines := c.omittedLines(change, planned); len(lines) > 0 && change.Impossible == "" {
@@ -32,6 +34,7 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 		}
 	}
 
+	c.countLosses(ctx, draft)
 	c.addReports(ctx, planned)
 	c.warnOfRemovedRules()
 	c.planAccess(planned.Directory())
@@ -92,8 +95,25 @@ func (c *Changes) addReports(ctx context.Context, planned *match.Planned) {
 	}
 }
 
-// plannedCatalog returns the catalog after the changes.
-func (c *Changes) plannedCatalog(p *Plan) *match.Planned {
+// countLosses finds the stored messages that the changes would discard. Only a change with a risk can discard any.
+func (c *Changes) countLosses(ctx context.Context, draft *match.Draft) {
+	tenants := map[string]bool{}
+	for i := range c.Changes {
+		if change := &c.Changes[i]; change.Risk != "" && change.VHost != "" {
+			tenants[change.VHost] = true
+		}
+	}
+	if len(tenants) == 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, maxReportsTime)
+	defer cancel()
+	c.Losses = draft.Losses(ctx, c.b.Status, slices.Collect(maps.Keys(tenants))...)
+}
+
+// draft returns the catalog after the changes.
+func (c *Changes) draft(p *Plan) *match.Draft {
 	d := match.NewDraft(c.b.View)
 	d.PutAccess(p.vhosts, p.roles, p.users, p.revoked)
 	d.PutRights(p.permissions, p.topicPermissions, p.mqttPermissions, p.acls)
@@ -131,7 +151,7 @@ func (c *Changes) plannedCatalog(p *Plan) *match.Planned {
 			d.EditRules(o.vhost, o.user, func(set *kernel.RuleSet) { set.ACLs = kernel.ACLs{} })
 		}
 	}
-	return d.Planned(c.b.Topology, c.b.Authenticators(), c.options.Stored)
+	return d
 }
 
 // Losses describes the stored messages that an import would discard; see match.Draft.Losses. An import changes existing
