@@ -5136,7 +5136,9 @@ components:
         consumer_timeout: {type: integer, format: int64, description: milliseconds; 0 if there is none}
         exclusive: {type: boolean}
         prefetch_count: {type: integer}
-        protocol: {type: string, description: 'amqp, amqp10, mqtt, kafka or stomp; not in RabbitMQ'}
+        protocol:
+          type: string
+          description: amqp, amqp10, mqtt, kafka or stomp; not in RabbitMQ
         queue: {$ref: '#/components/schemas/ResourceName'}
     ConsumerList:
       oneOf:
@@ -5217,6 +5219,11 @@ components:
         confirmation:
           type: string
           description: confirmation is set if a change has a risk. Applying the changes then needs this value.
+          x-omitempty: true
+        losses:
+          type: array
+          description: losses name each queue and topic whose stored messages a lower limit would discard, with their present number.
+          items: {type: string}
           x-omitempty: true
         problems:
           type: array
@@ -5911,6 +5918,7 @@ components:
           format: int64
           description: messages_ready and messages_unacknowledged exclude shared subscriptions.
         messages_unacknowledged: {type: integer, format: int64}
+        offline_since: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         subscriptions: {type: integer}
         user: {type: string}
         vhost: {type: string}
@@ -5938,6 +5946,7 @@ components:
           format: int64
           description: messages_ready and messages_unacknowledged exclude shared subscriptions.
         messages_unacknowledged: {type: integer, format: int64}
+        offline_since: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         subscription_details: {type: array, nullable: true, items: {$ref: '#/components/schemas/MQTTSubscription'}}
         subscriptions: {type: integer}
         user: {type: string}

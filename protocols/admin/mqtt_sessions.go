@@ -53,6 +53,7 @@ func describeSession(s *status.Session, connection string) api.MQTTSession {
 		Durable:       d.GetDurable(),
 		Expiry:        int64(time.Duration(d.GetExpiry()).Seconds()),
 		ExpiresAt:     d.GetExpiresAt(),
+		OfflineSince:  d.GetDetachedAt(),
 		Subscriptions: int(d.GetSubscriptionCount()),
 		Ready:         d.GetReady(),
 		Unacked:       d.GetUnacked(),

@@ -111,8 +111,9 @@ type MQTTSession struct {
 	Connected     bool   `json:"connected"`
 	Connection    string `json:"connection_name,omitempty"`
 	Durable       bool   `json:"durable"`
-	Expiry        int64  `json:"expiry_seconds"`       // -1 means never
-	ExpiresAt     int64  `json:"expires_at,omitempty"` // Unix milliseconds
+	Expiry        int64  `json:"expiry_seconds"`          // -1 means never
+	ExpiresAt     int64  `json:"expires_at,omitempty"`    // Unix milliseconds
+	OfflineSince  int64  `json:"offline_since,omitempty"` // Unix milliseconds
 	Subscriptions int    `json:"subscriptions"`
 	// Filters has up to 4 KiB of the filters that are not shared, if a list was asked for them.
 	Filters []string `json:"filters,omitempty"`

@@ -129,6 +129,7 @@ func (l listing) Describe(ctx context.Context, req *sessionpb.DescribeRequest) (
 			Durable:           r.Durable,
 			Expiry:            r.Expiry,
 			ExpiresAt:         r.ExpiresAt,
+			DetachedAt:        r.DetachedAt,
 			SubscriptionCount: r.Subscriptions,
 		}
 		var backlogs []inbox.Backlog

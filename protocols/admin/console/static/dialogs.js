@@ -1,6 +1,6 @@
 // Modal forms, confirmations and notifications.
 import { useId, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
-import { changeWarnings } from "./api.js";
+import { changeWarnings, withQuery } from "./api.js";
 import { Alert, Button, html } from "./components.js";
 import { parseJSON } from "./json.js";
 import { createStore, defaultVhost, vhosts } from "./state.js";
@@ -31,15 +31,19 @@ export function notify(note) {
  * Neighbours with the same section are shown under that heading. submit(values) returns the
  * notification to show. If it throws, the form stays open and shows the error. text may be a function that returns a
  * promise of the text; the action is disabled until it has settled.
+ *
+ * A request that can discard messages as a side effect passes its URL through guard, the second argument of submit.
+ * If the broker then refuses it, the form says what would be lost. Once the user agrees, it calls submit again with a
+ * guard that has no effect.
  */
 export function openForm(form) {
   if (isLong(toast.get())) toast.set(null);
   dialog.set(form);
 }
 
-/** Asks before a destructive action. */
+/** Asks before a destructive action. run gets the guard of openForm. */
 export function confirm({ title, text, action, done, run }) {
-  openForm({ title, text, action, danger: true, submit: () => run().then(() => done) });
+  openForm({ title, text, action, danger: true, submit: (_, guard) => run(guard).then(() => done) });
 }
 
 export function vhostField() {
@@ -110,17 +114,28 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
   }, []);
   const shown = fields.filter((field) => field.when?.(values) ?? true);
 
-  async function onSubmit(event) {
-    event.preventDefault();
+  async function send(keepMessages) {
+    const guard = (url) => withQuery(url, { keep_messages: keepMessages });
     setStatus({ busy: true });
     try {
       const objects = shown.filter((f) => f.type === "json").map((f) => [f.name, parseObject(f, values[f.name])]);
-      notify(await submit({ ...values, ...Object.fromEntries(objects) }));
+      notify(await submit({ ...values, ...Object.fromEntries(objects) }, guard));
       element.current?.close();
     } catch (error) {
-      setStatus({ error });
+      if (error.kind === "would_discard")
+        setStatus({ losses: error.message.replaceAll(" in vhost '", " in tenant '"), values });
+      else setStatus({ error });
     }
   }
+
+  function onSubmit(event) {
+    event.preventDefault();
+    send(true);
+  }
+
+  // The question is about the values that were sent. Neither Enter in a field nor a double click answers it.
+  const asks = status.losses && status.values === values;
+  const agree = (event) => event.detail < 2 && send(false);
 
   const input = (field) => html`
     <${Field} key=${field.name} field=${field} value=${values[field.name]} values=${values} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`;
@@ -137,9 +152,14 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
             : input(members[0]),
         )}
         ${status.error && html`<${Alert}>${status.error.message}<//>`}
+        ${asks && html`<${Alert} tone="warning">With this change, ${status.losses}. Continue?<//>`}
         <div class="actions">
           <${Button} onClick=${() => element.current.close()}>Cancel<//>
-          <${Button} type="submit" variant=${danger ? "danger" : "primary"} disabled=${status.busy || (loads && !loaded)}>${action}<//>
+          ${
+            asks
+              ? html`<${Button} key="agree" variant="danger" onClick=${agree}>${action} anyway<//>`
+              : html`<${Button} key="submit" type="submit" variant=${danger ? "danger" : "primary"} disabled=${status.busy || (loads && !loaded)}>${action}<//>`
+          }
         </div>
       </form>
     </dialog>`;

@@ -336,8 +336,9 @@ type Description struct {
 	SubscriptionCount uint32                     `protobuf:"varint,7,opt,name=subscription_count,json=subscriptionCount,proto3" json:"subscription_count,omitempty"`
 	Ready             int64                      `protobuf:"varint,8,opt,name=ready,proto3" json:"ready,omitempty"` // in the inbox, like unacked
 	Unacked           int64                      `protobuf:"varint,9,opt,name=unacked,proto3" json:"unacked,omitempty"`
-	Incomplete        bool                       `protobuf:"varint,10,opt,name=incomplete,proto3" json:"incomplete,omitempty"`      // the inbox's messages could not be counted in time
-	Subscriptions     []*SubscriptionDescription `protobuf:"bytes,11,rep,name=subscriptions,proto3" json:"subscriptions,omitempty"` // by filter
+	Incomplete        bool                       `protobuf:"varint,10,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                   // the inbox's messages could not be counted in time
+	Subscriptions     []*SubscriptionDescription `protobuf:"bytes,11,rep,name=subscriptions,proto3" json:"subscriptions,omitempty"`              // by filter
+	DetachedAt        int64                      `protobuf:"varint,12,opt,name=detached_at,json=detachedAt,proto3" json:"detached_at,omitempty"` // Unix milliseconds; 0 if connected
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -447,6 +448,13 @@ func (x *Description) GetSubscriptions() []*SubscriptionDescription {
 		return x.Subscriptions
 	}
 	return nil
+}
+
+func (x *Description) GetDetachedAt() int64 {
+	if x != nil {
+		return x.DetachedAt
+	}
+	return 0
 }
 
 type SubscriptionDescription struct {
@@ -1137,7 +1145,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "
 	"client_ids\x18\x02 \x03(\fR\tclientIds\x12$\n" +
 	"\rsubscriptions\x18\x03 \x01(\bR\rsubscriptions\"H\n" +
 	"\fDescriptions\x128\n" +
-	"\bsessions\x18\x01 \x03(\v2\x1c.trivium.session.DescriptionR\bsessions\"\x80\x03\n" +
+	"\bsessions\x18\x01 \x03(\v2\x1c.trivium.session.DescriptionR\bsessions\"\xa1\x03\n" +
 	"\vDescription\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\fR\bclientId\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\fR\x05owner\x12\x1e\n" +
@@ -1155,7 +1163,9 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "
 	"incomplete\x18\n" +
 	" \x01(\bR\n" +
 	"incomplete\x12N\n" +
-	"\rsubscriptions\x18\v \x03(\v2(.trivium.session.SubscriptionDescriptionR\rsubscriptions\"\xc2\x01\n" +
+	"\rsubscriptions\x18\v \x03(\v2(.trivium.session.SubscriptionDescriptionR\rsubscriptions\x12\x1f\n" +
+	"\vdetached_at\x18\f \x01(\x03R\n" +
+	"detachedAt\"\xc2\x01\n" +
 	"\x17SubscriptionDescription\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\fR\x06filter\x12\x10\n" +
 	"\x03qos\x18\x02 \x01(\rR\x03qos\x12\x14\n" +

@@ -20,8 +20,8 @@ function upload(event, setWarnings) {
     text: `The file has ${bytes(file.size)}. Its users, permissions and policies replace existing ones of the same name.`,
     action: "Import",
     done: "Imported the definitions.",
-    run: async () => {
-      const report = await request("POST", inSelectedVhost("definitions"), { body: await file.text() });
+    run: async (guard) => {
+      const report = await request("POST", guard(inSelectedVhost("definitions")), { body: await file.text() });
       setWarnings(report?.warnings ?? []);
     },
   });

@@ -24,8 +24,8 @@ function turnOn(url, name) {
       { name: "days", label: "Retention in days", type: "number", placeholder: "7" },
       hasRole("administrator") && { name: "user", label: "Run as", help: "A local user. Leave empty to use your own." },
     ],
-    async submit({ topic, partitions, days, user }) {
-      await request("PUT", url, {
+    async submit({ topic, partitions, days, user }, guard) {
+      await request("PUT", guard(url), {
         body: { topic, user, partitions: partitions || undefined, retention_ms: days ? days * dayMs : undefined },
       });
       return `Logging ${name} to ${topic}.`;

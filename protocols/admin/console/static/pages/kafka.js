@@ -20,7 +20,7 @@ import { confirm } from "../dialogs.js";
 import { count } from "../format.js";
 import { Allowed } from "../permissions.js";
 import { inSelectedVhost, navigate } from "../state.js";
-import { PositionBar, rewindGroup } from "./log.js";
+import { PositionBar, rewindGroup, rewindObstacle } from "./log.js";
 
 function State({ group }) {
   return group.members ? html`<${Badge} tone="good">active<//>` : html`<${Badge}>no members<//>`;
@@ -87,14 +87,16 @@ export function KafkaGroup({ args: [vhost, name] }) {
     },
     { title: "Member ID", cell: (m) => html`<${Muted}>${m.member_id}<//>` },
   ];
+  const obstacle = g && rewindObstacle({ members: g.members, isEmpty: g.partitions.length === 0 });
   return html`
     <${Page} title=${name} parent=${["Kafka groups", "groups"]} badges=${g && html`<${State} group=${g} />`}
       actions=${
-        g?.members === 0 &&
+        g &&
         html`
         <${Allowed} vhost=${vhost} read=${{ group: name }}>
-          ${g.partitions.length > 0 && html`<${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//>`}
-          <${Button} icon="trash" onClick=${() => deleteGroup(g)}>Delete<//>
+          ${obstacle && html`<${Muted}>${obstacle}<//>`}
+          <${Button} icon="rewind" disabled=${Boolean(obstacle)} onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//>
+          ${g.members === 0 && html`<${Button} icon="trash" onClick=${() => deleteGroup(g)}>Delete<//>`}
         <//>`
       }>
       <${Loaded} result=${result}>${() => html`

@@ -87,11 +87,12 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
         when: (v) => !kafka && (v.to === "time" || v.to === "offset"),
       },
     ],
-    async submit({ to, time, offset, discard }) {
+    async submit({ to, time, offset, discard }, guard) {
       if (to === "time") to = new Date(time).toISOString();
       if (to === "offset") to = offset;
       let discarded = 0;
-      await request("POST", path`groups/${vhost}/${name}/rewind`, {
+      const url = path`groups/${vhost}/${name}/rewind`;
+      await request("POST", kafka ? guard(url) : url, {
         body: { to, topic, kind: kafka ? "kafka" : undefined, discard: Boolean(discard) },
         onHeaders(headers) {
           discarded = Number(headers.get("X-Discarded"));
@@ -101,6 +102,13 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
       return discarded > 0 ? `Moved ${name}, and ${verb} ${plural(discarded, "message")}.` : `Moved ${name}.`;
     },
   });
+}
+
+/** Says why a group cannot be rewound, or returns "". members counts only those of a Kafka consumer group. */
+export function rewindObstacle({ exclusive, members, isEmpty }) {
+  if (exclusive) return "The queue is exclusive";
+  if (members > 0) return "Stop the consumers to rewind";
+  return isEmpty ? "No history to rewind to" : "";
 }
 
 /** Draws a log from its oldest to its newest message, divided at a group's position. */
@@ -139,10 +147,12 @@ function GroupRows({ log, group, exclusive }) {
     share: ["queues", log.vhost, group.name],
     route: ["routes"],
   }[kind];
-  const rewindable =
-    !exclusive &&
-    logLength(partitions) > 0 &&
-    (kind === "kafka" ? group.members === 0 : kind === "queue" || kind === "share");
+  const hasPosition = kind === "kafka" || kind === "queue" || kind === "share";
+  const obstacle = rewindObstacle({
+    exclusive,
+    members: kind === "kafka" ? group.members : 0,
+    isEmpty: logLength(partitions) === 0,
+  });
   const hidden = group.members - group.consumers.length;
   return html`
     <tbody>
@@ -162,11 +172,12 @@ function GroupRows({ log, group, exclusive }) {
         <td class="text-end">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
         <td class="text-end">
           ${
-            rewindable &&
+            hasPosition &&
             html`
             <${Allowed} vhost=${log.vhost} ...${kind === "kafka" ? { read: { group: group.name, topic: log.name } } : { read: { queue: group.name }, configure: { queue: group.name } }}>
-              <${Button} icon="rewind" label="Rewind ${group.name}"
+              <${Button} icon="rewind" label="Rewind ${group.name}" disabled=${Boolean(obstacle)}
                 onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>
+              ${obstacle && html`<small>${obstacle}</small>`}
             <//>`
           }
         </td>

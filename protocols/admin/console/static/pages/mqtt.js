@@ -34,6 +34,8 @@ function State({ session }) {
   return session.connected ? html`<${Badge} tone="good">connected<//>` : html`<${Badge}>offline<//>`;
 }
 
+const offlineSince = (session) => (session.offline_since ? dateTime(session.offline_since) : null);
+
 function expiry(session) {
   if (session.expires_at) return `In ${duration(session.expires_at - Date.now())}`;
   if (session.expiry_seconds < 0) return "Never";
@@ -62,6 +64,7 @@ export function Sessions() {
     },
     vhostColumn(),
     { title: "State", sort: "connected", cell: (s) => html`<${State} session=${s} />` },
+    { title: "Offline since", sort: "offline_since", cell: offlineSince },
     { title: "User", sort: "user", cell: (s) => s.user },
     { title: "Expires", cell: expiry },
     numberColumn("Subscriptions", "subscriptions"),
@@ -107,6 +110,7 @@ export function Session({ args: [vhost, clientID] }) {
               "Connection",
               s.connection_name && html`<${Link} to=${["connections", s.connection_name]}>${s.connection_name}<//>`,
             ],
+            ["Offline since", offlineSince(s)],
             ["Expires", expiry(s)],
             ["Data group", s.data_group],
           ]} />

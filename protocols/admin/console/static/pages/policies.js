@@ -53,9 +53,9 @@ function editPolicy(resource, old) {
         help: "Of the matching policies, the one with the highest priority applies, unless one of its keys does not suit the queue’s type.",
       },
     ],
-    async submit({ name = old.name, vhost = old.vhost, ...body }) {
+    async submit({ name = old.name, vhost = old.vhost, ...body }, guard) {
       const url = path`${resource}/${vhost}/${name}`;
-      return withMatches(`Saved ${name}.`, { url, body }, () => request("PUT", url, { body }));
+      return withMatches(`Saved ${name}.`, { url, body }, () => request("PUT", guard(url), { body }));
     },
   });
 }
@@ -67,7 +67,7 @@ function PolicyList({ resource, editable }) {
       text: "Its settings stop applying. Another matching policy may take its place.",
       action: "Delete",
       done: `Deleted ${p.name}.`,
-      run: () => request("DELETE", path`${resource}/${p.vhost}/${p.name}`),
+      run: (guard) => request("DELETE", guard(path`${resource}/${p.vhost}/${p.name}`)),
     });
   const columns = [
     { title: "Name", sort: "name", cell: (p) => html`<span class="name">${p.name}</span>` },

@@ -51,12 +51,12 @@ function edit(url, log, settings) {
         placeholder: '{"segment.ms": "3600000"}',
       },
     ],
-    async submit({ partitions, more, ...values }) {
+    async submit({ partitions, more, ...values }, guard) {
       const removed = Object.keys(others).map((name) => [name, null]);
       const changed = Object.entries(values)
         .filter(([name, value]) => value !== current[name])
         .map(([name, value]) => [name, value || null]);
-      await request("PUT", url, {
+      await request("PUT", guard(url), {
         body: { partitions, config: { ...Object.fromEntries([...removed, ...changed]), ...more } },
       });
       return `Saved the settings of ${log.name}.`;
