@@ -1,11 +1,14 @@
 package listener
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,6 +69,16 @@ func (c *Certificates) Expiry() time.Time { return c.current.Load().pair.Leaf.No
 
 // Leaf returns the server certificate, which must not be modified.
 func (c *Certificates) Leaf() *x509.Certificate { return c.current.Load().pair.Leaf }
+
+// Names returns the host names and IP addresses for which the server certificate is valid, as text for a message.
+func (c *Certificates) Names() string {
+	leaf := c.Leaf()
+	names := slices.Clone(leaf.DNSNames)
+	for _, ip := range leaf.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return cmp.Or(strings.Join(names, ", "), "none")
+}
 
 // Chain returns the server certificate and its intermediates in DER. They must not be modified.
 func (c *Certificates) Chain() [][]byte { return c.current.Load().pair.Certificate }

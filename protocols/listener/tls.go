@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"runtime"
 	"slices"
@@ -141,6 +142,9 @@ func (t *TLS) handshake(c *conn, deadline time.Time) (net.Conn, error) {
 			Err:         bad.Err,
 		})
 	}
+	if bad, ok := errors.AsType[tls.RecordHeaderError](err); ok && bad.Conn != nil && startsLikeHTTP(bad.RecordHeader) {
+		_, _ = io.WriteString(c, tlsRequiredResponse) // the connection is closed in any case
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -155,6 +159,19 @@ func (t *TLS) handshake(c *conn, deadline time.Time) (net.Conn, error) {
 		c.chains = chains
 	}
 	return &tlsConn{Conn: inner, wire: s}, nil
+}
+
+// tlsRequiredResponse answers an HTTP request without TLS. Its body has the form of the HTTP API's errors.
+const tlsRequiredResponse = "HTTP/1.0 400 Bad Request\r\nContent-Type: application/json\r\n\r\n" +
+	`{"error":"tls_required","reason":"this port uses TLS, but the request did not; use https:// or wss:// in the URL"}` + "\n"
+
+// startsLikeHTTP reports whether the first bytes of a connection are those of an HTTP request.
+func startsLikeHTTP(first [5]byte) bool {
+	switch string(first[:]) {
+	case "GET /", "HEAD ", "POST ", "PUT /", "DELET", "OPTIO":
+		return true
+	}
+	return false
 }
 
 // CipherSuites returns the IDs of cipher suites, given their IANA names. It also accepts those that

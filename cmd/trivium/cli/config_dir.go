@@ -81,11 +81,7 @@ func (n *writtenNode) extendJoinList(join joinList) error {
 		return nil
 	}
 
-	temporary := n.file + ".tmp"
-	if err := os.WriteFile(temporary, []byte(before+key+join.String()+after), 0o600); err != nil {
-		return err
-	}
-	if err := os.Rename(temporary, n.file); err != nil {
+	if err := replaceFile(n.file, []byte(before+key+join.String()+after), 0o600); err != nil {
 		return err
 	}
 
@@ -167,6 +163,9 @@ func (d *configDir) add(nodes []*plannedNode) error {
 		if _, err := os.Lstat(d.folder(n)); err == nil {
 			return usage("%s already exists, and is not overwritten; name only the nodes to add", d.folder(n))
 		}
+		if err := d.checkHost(n); err != nil {
+			return err
+		}
 	}
 	if err := d.assignJoinLists(nodes); err != nil {
 		return err
@@ -198,6 +197,24 @@ func (d *configDir) add(nodes []*plannedNode) error {
 				return fmt.Errorf("add the new nodes to cluster.join in %s: %w", n.file, err)
 			}
 		}
+	}
+	return nil
+}
+
+// checkHost refuses a node at the host of an earlier one. A standby only gets a warning, because the way back from a
+// second site installs one on a machine that a former node had.
+func (d *configDir) checkHost(n *plannedNode) error {
+	for _, other := range d.earlier {
+		if !strings.EqualFold(other.Cluster.Advertise, n.Address(clusterPort)) {
+			continue
+		}
+
+		conflict := fmt.Sprintf("the node in %s is already at %s", filepath.Dir(other.file), n.hosts[0])
+		if !n.Standby {
+			return usage("%s, and node %s needs its own address; if that node has left for good, first move its folder out of %s",
+				conflict, n.ID, d.path)
+		}
+		printWarning(conflict + "; install the standby there only if that node has left for good")
 	}
 	return nil
 }

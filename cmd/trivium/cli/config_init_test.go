@@ -111,6 +111,11 @@ func TestAddedNodeIsNeverFirstInItsJoinList(t *testing.T) {
 		{"4=d", "a:7420 b:7420 c:7420"},
 		{"5=a", "b:7420 c:7420 a:7420"},
 	} {
+		if call.nodes == "5=a" { // node 1 has left
+			if err := os.RemoveAll(filepath.Join(dir, "node1")); err != nil {
+				t.Fatal(err)
+			}
+		}
 		mustInitConfig(t, dir, call.nodes)
 		got := loadFolder(t, filepath.Join(dir, "node"+call.nodes[:1])).Cluster.Join
 		if !slices.Equal(got, strings.Fields(call.want)) {
@@ -159,7 +164,7 @@ func TestConfigInitWritesNothingWhenItRefuses(t *testing.T) {
 		{passwordFileName, "2=b", "lacks admin-password"},
 		{"node1", "2=b", "cluster.join"},
 		{"nothing", "2=b 1=c", "already exists"},
-		{"nothing", "2=a", "no node to join"},
+		{"nothing", "2=a", "node1 is already at a"},
 		{"nothing", "2=b 3=B", "its own address"},
 		{"nothing", "2=b 2=c", "twice"},
 		{"nothing", "2", "names no host"},
@@ -198,5 +203,19 @@ func TestLocalNodeIsFoundInTheFilesOfThePackage(t *testing.T) {
 	user, password := local.administrator("127.0.0.1")
 	if got, want := local.url()+" "+user+":"+password, "http://127.0.0.1:1234 admin:a b"; got != want {
 		t.Errorf("address and login: got %q, want %q", got, want)
+	}
+}
+
+func TestKeyIsNotWrittenIntoAPreparedFile(t *testing.T) {
+	dir := t.TempDir()
+	prepared := filepath.Join(dir, caKeyFileName+".tmp")
+	if err := os.WriteFile(prepared, nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+
+	mustInitConfig(t, dir, "1=a")
+
+	if got, err := os.ReadFile(prepared); err != nil || len(got) > 0 {
+		t.Errorf("prepared file: got %d bytes and error %v, want it unchanged", len(got), err)
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -83,10 +84,12 @@ func (p *profile) chooseURL(ctx context.Context, local localNode, caFile string)
 	}
 
 	var failures []string
+	advice := p.addressAdvice()
 	for _, n := range nodes {
 		failures = append(failures, n.err.Error())
+		advice = cmp.Or(apiclient.TLSAdvice(n.err), advice)
 	}
-	return "", apiclient.ConnectError{Err: fmt.Errorf("no node answers: %s; %s", strings.Join(failures, "; "), p.addressAdvice())}
+	return "", apiclient.ConnectError{Err: fmt.Errorf("no node answers: %s; %s", strings.Join(failures, "; "), advice)}
 }
 
 // bestNode returns the index of the node to use, or -1 if there is none yet. isLate says that readyWait has passed.

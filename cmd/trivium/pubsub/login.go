@@ -9,8 +9,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// errUnanswered describes a login that a broker could not decide, which it shows by closing the connection.
-var errUnanswered = errors.New("the broker closed the connection without an answer; " +
+// ErrUnanswered describes a login that a broker could not decide, which it shows by closing the connection.
+var ErrUnanswered = errors.New("the broker closed the connection without an answer; " +
 	"it may not be ready, or its login service may be unavailable, or the port may be that of another protocol")
 
 // loginError returns the error to report for a failed login. If the broker has only closed the connection, that is a
@@ -22,7 +22,7 @@ func loginError(err error) error {
 	}
 
 	if isClosed {
-		return DialError{fmt.Errorf("log in: %w", errUnanswered)}
+		return DialError{fmt.Errorf("log in: %w", ErrUnanswered)}
 	}
 	return fmt.Errorf("log in: %w", err)
 }

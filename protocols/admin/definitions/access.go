@@ -67,23 +67,24 @@ func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
 	return spec, nil
 }
 
-// HasAdministrator reports whether the text of a definitions file has a user with the administrator tag.
-func HasAdministrator(text []byte) bool {
+// Administrators returns the users to which the text of a definitions file gives the administrator tag.
+func Administrators(text []byte) (names []string) {
 	var f struct {
 		Users []struct {
-			Tags Tags `json:"tags"`
+			Name string `json:"name"`
+			Tags Tags   `json:"tags"`
 		} `json:"users"`
 	}
 	if text, err := ToJSON(text); err != nil || json.Unmarshal(text, &f) != nil {
-		return false
+		return nil
 	}
 
 	for _, u := range f.Users {
 		if slices.Contains(u.Tags, kernel.TagAdministrator) {
-			return true
+			names = append(names, u.Name)
 		}
 	}
-	return false
+	return names
 }
 
 // Permission describes a user's permissions in a virtual host.

@@ -19,6 +19,9 @@ const outageTime = 15 * time.Second
 // RefusalNoTLS is the reason for refusing a client that speaks its protocol without TLS at a TLS listener.
 const RefusalNoTLS kernel.RefusalReason = "no_tls"
 
+// RefusalUntrusted is the reason for a TLS handshake that the client has ended because of the node's certificate.
+const RefusalUntrusted kernel.RefusalReason = "untrusted_certificate"
+
 // refusalTexts holds the end of the title and the advice for each reason.
 var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 	kernel.RefusalDenied:    {"are denied", "Correct the client's credentials or what it asks for, or grant the permission."},
@@ -35,6 +38,8 @@ var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 		"Correct what the client sends. The client events list each such client."},
 	RefusalNoTLS: {"without TLS are refused at a TLS port",
 		"Turn TLS on in the client. If the address is none of your clients, it may be a port scanner."},
+	RefusalUntrusted: {"fail because the client rejects the node's certificate",
+		"Give the client the CA that has signed the certificate, and let it connect to one of the certificate's names."},
 	kernel.RefusalOther: {"are refused", "Correct the client, or create what it uses."},
 }
 
