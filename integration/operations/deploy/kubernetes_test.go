@@ -180,6 +180,12 @@ func testChartGrowsFromOneNode(t *testing.T) {
 	await(t, "/share/src/trivium health --url http://%s", only[0].HTTP) // the name has a new address
 	checkBacklog(t, only[0], "one")
 	checkBacklog(t, only[0], "three")
+
+	// A generated password is one that the volume has never had, so it takes effect.
+	sh(t, "helm uninstall trivium --namespace %s; %s", in.namespace, in.kubectl("wait --for delete pod/trivium-1 --timeout 2m"))
+	sh(t, "%s", in.upgrade("replicas=1,admin.existingSecret=,podSecurityContext.runAsUser=1234,podSecurityContext.fsGroup=1234"))
+	wantOutput(t, "three0", "%s", in.cli(1, "queue list"))
+	wantFailure(t, "Login failed", "%s", in.cli(1, "queue list --password "+harness.ClusterPassword+" --user "+harness.ClusterUser))
 }
 
 func testChartWithTLSOnly(t *testing.T) {

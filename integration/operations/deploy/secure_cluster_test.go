@@ -31,42 +31,177 @@ scp() { local to=${!#}; cp "${@:1:$#-1}" /hosts/mq${to//[^0-9]/}/root; }
 // guideBlock matches a block of commands, and the block with their output if there is one.
 var guideBlock = regexp.MustCompile("(?s)```sh\n(.*?)\n```\n(?:\n```text\n(.*?)\n```)?")
 
-func TestSystemdClusterFollowsItsGuide(t *testing.T) {
-	needSandbox(t)
-	setUp, rest, _ := strings.Cut(read(t, "../../../docs/guides/secure-cluster.md"), "## 4. Stop a node")
-	stopAndRenew, replace, found := strings.Cut(rest, "## Replace a machine")
-	if !found {
-		t.Fatal("sections of the guide: got other headings than this test knows")
-	}
+// indentedBlock matches a block of commands in a guide whose fenced blocks are for the practice cluster.
+var indentedBlock = regexp.MustCompile(`(?m)^\n((?:    .*\n)+)`)
 
+// guideSection returns the text below a heading of a guide, up to the next heading.
+func guideSection(t *testing.T, guide, heading string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(read(t, "../../../docs/guides/"+guide), "\n## "+heading+"\n")
+	if !found {
+		t.Fatalf("sections of %s: got no %q, want one", guide, heading)
+	}
+	section, _, _ := strings.Cut(rest, "\n## ")
+	return section
+}
+
+// secureCluster is the cluster of secure-cluster.md, with its operator and its clients.
+type secureCluster struct {
+	t       *testing.T
+	home    string // of the operator
+	shell   string // begins each command of the operator
+	clients *tlsClients
+}
+
+// setUpSecureCluster follows the first three steps of the guide on new hosts.
+func setUpSecureCluster(t *testing.T) *secureCluster {
+	needSandbox(t)
 	cleanUp(t, onEachHost("run $n journalctl --unit trivium --lines 40"), onEachHost("delete $n"))
 	sh(t, "%s", onEachHost("create $n"))
-	home := t.TempDir()
-	shell := fmt.Sprintf(operatorShell, home)
-	sh(t, "cp /share/dist/*.deb %s", home)
-	awaitHealthy := func() { await(t, "%s trivium status | tee /dev/stderr | grep -x 'No problems.'", shell) }
+	c := &secureCluster{t: t, home: t.TempDir()}
+	c.shell = fmt.Sprintf(operatorShell, c.home)
+	sh(t, "cp /share/dist/*.deb %s", c.home)
 
-	followGuide(t, shell, setUp)
-	sh(t, "%s trivium queue create %s --type quorum", shell, keptQueue)
+	c.follow("1. Write the configuration", "2. Install the nodes", "3. Check the cluster")
+	c.run("trivium queue create " + keptQueue + " --type quorum")
+	c.clients = newTLSClients(t, c.home+"/prod")
+	return c
+}
+
+func (c *secureCluster) run(commands string) {
+	c.t.Helper()
+	sh(c.t, "%s%s", c.shell, commands)
+}
+
+// follow runs sections of secure-cluster.md.
+func (c *secureCluster) follow(headings ...string) {
+	c.t.Helper()
+	for _, heading := range headings {
+		followGuide(c.t, c.shell, guideSection(c.t, "secure-cluster.md", heading))
+	}
+}
+
+// blocks returns the blocks of a section of secure-cluster.md, whose number the test relies on.
+func (c *secureCluster) blocks(heading string, want int) []string {
+	c.t.Helper()
+	blocks := guideBlock.FindAllString(guideSection(c.t, "secure-cluster.md", heading), -1)
+	if len(blocks) != want {
+		c.t.Fatalf("blocks of %q: got %d, want %d", heading, len(blocks), want)
+	}
+	return blocks
+}
+
+// followIndented runs the first indented block of a section of another guide.
+func (c *secureCluster) followIndented(guide, heading string) {
+	c.t.Helper()
+	block := indentedBlock.FindString(guideSection(c.t, guide, heading))
+	if block == "" {
+		c.t.Fatalf("indented blocks of %q in %s: got none, want one", heading, guide)
+	}
+	c.run(block)
+}
+
+func (c *secureCluster) awaitHealthy() {
+	c.t.Helper()
+	await(c.t, "%s trivium status | tee /dev/stderr | grep -x 'No problems.'", c.shell)
+}
+
+// publishAtEachNode opens new connections of all three protocols to each node.
+func (c *secureCluster) publishAtEachNode() {
+	for n := 1; n <= 3; n++ {
+		c.clients.publish(fmt.Sprintf("mq%d.example.com", n))
+	}
+}
+
+func TestSystemdClusterFollowsItsGuide(t *testing.T) {
+	c := setUpSecureCluster(t)
 	sh(t, "%s", onEachHost("run $n 'trivium health && trivium status && test ! -e /etc/trivium/ca-key.pem'"))
-	clients := newTLSClients(t, home+"/prod")
-	clients.publish("mq1.example.com")
+	c.clients.publish("mq1.example.com")
 
-	followGuide(t, shell, stopAndRenew)
-	await(t, "openssl s_client -connect mq2.example.com:5671 </dev/null | openssl x509 | cmp - %s/prod/node2/2.pem", home)
-	clients.publish("mq2.example.com")
+	c.follow("4. Stop a node", "Renew the certificates")
+	await(t, "openssl s_client -connect mq2.example.com:5671 </dev/null | openssl x509 | cmp - %s/prod/node2/2.pem", c.home)
+	c.clients.publish("mq2.example.com")
 
 	sh(t, "%s; %s", onEachHost("kill $n"), onEachHost("boot $n"))
-	awaitHealthy()
+	c.awaitHealthy()
 
 	sh(t, "sandbox/host.sh delete 1")
-	clients.publish("mq3.example.com")
+	c.clients.publish("mq3.example.com")
 	sh(t, "sandbox/host.sh create 1")
-	followGuide(t, shell, replace)
-	awaitHealthy()
+	c.follow("Replace a machine", "Add a node")
+	c.awaitHealthy()
 
 	sh(t, "sandbox/host.sh run 2 systemctl stop trivium") // the new node is now needed for a majority
-	clients.checkAll("mq1.example.com")
+	c.clients.checkAll("mq1.example.com")
+}
+
+// issuePublicCertificate stands in for a public CA, whose certificate is public-ca.pem.
+const issuePublicCertificate = `
+key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+openssl req -x509 $key -subj /CN=public -keyout public-ca-key.pem -out public-ca.pem
+openssl req -x509 $key -subj /CN=example.com -keyout privkey.pem -out fullchain.pem -CA public-ca.pem -CAkey public-ca-key.pem \
+	-addext 'subjectAltName=DNS:*.example.com' -addext basicConstraints=CA:FALSE
+`
+
+func TestSystemdClusterChangesItsCertificatesByTheGuide(t *testing.T) {
+	c := setUpSecureCluster(t)
+
+	for i, block := range c.blocks("Replace the CA and the password", 5) {
+		followGuide(t, c.shell, block)
+		switch i {
+		case 0:
+			c.clients.use(c.home+"/both-ca.pem", c.home+"/prod2/admin-password")
+		case 4:
+			c.clients.use(c.home+"/prod/ca.pem", c.home+"/prod/admin-password")
+		}
+		c.publishAtEachNode()
+	}
+	c.awaitHealthy()
+	sh(t, "for n in 1 2 3; do cmp /hosts/mq$n/etc/trivium/ca.pem %s/prod/ca.pem; done", c.home)
+	wantFailure(t, "Login failed", "%s trivium user list --user admin --password-file prod-stolen/admin-password", c.shell)
+
+	c.follow("Renew the certificates") // it must use the new CA, or the restart below fails
+	for _, block := range c.blocks("Rename a node", 2) {
+		followGuide(t, c.shell, block)
+		c.publishAtEachNode()
+	}
+	wantOutput(t, "broker3.example.com:7420", "%s trivium cluster status", c.shell)
+	c.clients.publish("broker3.example.com")
+
+	const public = "Use a public certificate for clients"
+	_, settings, _ := strings.Cut(guideSection(t, "secure-cluster.md", public), "```yaml\n")
+	settings, _, _ = strings.Cut(settings, "```")
+	c.run(issuePublicCertificate + `perl -0pi -e 's|^tls:\n.*\n.*\n|` + settings + `|m' prod/node*/trivium.yaml`)
+	c.follow(public)
+	c.shell += "export SSL_CERT_FILE=$HOME/public-ca.pem\n"
+	c.clients.use(c.home+"/public-ca.pem", c.home+"/prod/admin-password")
+	c.publishAtEachNode()
+
+	c.follow("Stop and start the whole cluster")
+	c.awaitHealthy()
+	c.clients.checkAll("broker3.example.com")
+}
+
+func TestSystemdClusterIsUpgradedRestoredAndRecoveredByTheGuides(t *testing.T) {
+	c := setUpSecureCluster(t)
+
+	c.followIndented("upgrade.md", "Upgrade the nodes")
+	c.followIndented("upgrade.md", "Finalize")
+	c.publishAtEachNode()
+
+	c.run("trivium backup --file monday.tar; trivium restore --check --from monday.tar; trivium queue delete " + keptQueue)
+	c.followIndented("backup.md", "Restore a secure cluster")
+	c.awaitHealthy()
+	c.publishAtEachNode()
+
+	c.run("trivium cluster status --wait")
+	sh(t, "for n in 1 3; do sandbox/host.sh delete $n; sandbox/host.sh create $n; done")
+	c.followIndented("recovery.md", "Two of three nodes are lost")
+	install := guideSection(t, "secure-cluster.md", "2. Install the nodes")
+	followGuide(t, c.shell, strings.Replace(install, "in 1 2 3", "in 1 3", 1))
+	await(t, "%s", onEachHost("run $n trivium health"))
+	c.run("trivium cluster status --wait")
+	c.clients.checkAll("mq1.example.com")
 }
 
 func onEachHost(step string) string { return "for n in 1 2 3; do sandbox/host.sh " + step + "; done" }
@@ -75,7 +210,7 @@ func onEachHost(step string) string { return "for n in 1 2 3; do sandbox/host.sh
 func followGuide(t *testing.T, shell, part string) {
 	t.Helper()
 	for _, block := range guideBlock.FindAllStringSubmatch(part, -1) {
-		commands, want := block[1], block[2]
+		commands, want := strings.ReplaceAll(block[1], "|| break", "|| exit"), block[2]
 		if commands == "trivium status" {
 			await(t, "%s%s | tee /dev/stderr | grep -x %q", shell, commands, want)
 		} else {
@@ -98,17 +233,20 @@ type tlsClients struct {
 // newTLSClients takes the CA and the password from the directory of `trivium config init`. It leaves an MQTT session
 // that collects all messages.
 func newTLSClients(t *testing.T, dir string) *tlsClients {
-	c := &tlsClients{
-		t:        t,
-		trust:    &tls.Config{RootCAs: x509.NewCertPool()},
-		password: strings.TrimSpace(read(t, dir+"/admin-password")),
-	}
-	c.trust.RootCAs.AppendCertsFromPEM([]byte(read(t, dir+"/ca.pem")))
+	c := &tlsClients{t: t}
+	c.use(dir+"/ca.pem", dir+"/admin-password")
 
 	reader := c.dialMQTT("mq1.example.com", "reader", nil)
 	harness.WaitToken(t, reader.Subscribe(keptQueue, 1, nil))
 	reader.Disconnect(uint(harness.Timeout.Milliseconds()))
 	return c
+}
+
+// use sets the CAs and the password of later connections.
+func (c *tlsClients) use(caFile, passwordFile string) {
+	c.password = strings.TrimSpace(read(c.t, passwordFile))
+	c.trust = &tls.Config{RootCAs: x509.NewCertPool()}
+	c.trust.RootCAs.AppendCertsFromPEM([]byte(read(c.t, caFile)))
 }
 
 func (c *tlsClients) dialAMQP(host string) (*amqp.Connection, *amqp.Channel) {

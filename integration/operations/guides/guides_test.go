@@ -123,14 +123,29 @@ func TestExampleOfEachLanguage(t *testing.T) {
 		language, _, _ := strings.Cut(section, "\n")
 		t.Run(language, func(t *testing.T) {
 			n := startNode(t)
-			if language == "Go" { // the libraries have the versions that Trivium uses
-				for _, file := range []string{"go.mod", "go.sum"} {
-					harness.Must(t, os.WriteFile(file, []byte(read(t, root, file)), 0o600))
-				}
+			for _, file := range []string{"go.mod", "go.sum"} { // the Go libraries have the versions that Trivium uses
+				harness.Must(t, os.WriteFile(file, []byte(read(t, root, file)), 0o600))
+			}
+			if language == "Connect with TLS" {
+				section = n.addTLS(t).Replace(section)
 			}
 			n.follow(t, sections[0]+section)
 		})
 	}
+}
+
+// addTLS restarts the node with TLS listeners, and writes the CA of `trivium config init` to ca.pem. The result
+// replaces the name and the ports of a secure node by those listeners.
+func (n *node) addTLS(t *testing.T) *strings.Replacer {
+	harness.ExpectOutput(t, 0, []string{"config", "init", "--out", ".", "1=localhost"})
+	amqp, kafka := ports.Address(t), ports.Address(t)
+	n.configure(t, fmt.Sprintf(`
+tls: {cert: node1/1.pem, key: node1/1-key.pem}
+amqp: {tls_listen: %q}
+mqtt: {tls_listen: %q}
+kafka: {tls_listen: %q, tls_advertise: "localhost:%s"}`, amqp, n.ports["8883"], kafka, port(kafka)))
+
+	return strings.NewReplacer("mq1.example.com", "localhost", "5671", port(amqp), "9093", port(kafka))
 }
 
 func read(t *testing.T, path ...string) string {

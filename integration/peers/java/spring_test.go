@@ -14,10 +14,26 @@ var fencedBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
 // The guide's trivium commands run, its code is that of the application, and the application prints its output.
 func TestSpringBootGuide(t *testing.T) {
 	needJava(t)
-	b := harness.Start(t)
 
-	source := squeeze(read(t, "spring/src/main/java/example/Sensors.java") + read(t,
-		"spring/src/main/resources/application.properties") + read(t, "spring/pom.xml"))
+	t.Run("plain", func(t *testing.T) {
+		b := harness.Start(t)
+		followSpringBootGuide(t, b, b.AMQP, b.MQTT, b.Kafka)
+	})
+	t.Run("TLS", func(t *testing.T) {
+		ca := harness.NewAuthority(t)
+		b, secure := harness.StartSecure(t, ca)
+		followSpringBootGuide(t, b, secure.AMQP, secure.MQTT, secure.Kafka,
+			"--spring.profiles.active=tls", "--spring.ssl.bundle.pem.trivium.truststore.certificate=file:"+ca.CA)
+	})
+}
+
+func followSpringBootGuide(t *testing.T, b *harness.Broker, amqp, mqtt, kafka string, args ...string) {
+	var source string
+	for _, file := range []string{"java/example/Sensors.java", "resources/application.properties", "resources/application-tls.properties"} {
+		source += squeeze(read(t, "spring/src/main/"+file))
+	}
+	source += squeeze(read(t, "spring/pom.xml"))
+
 	var output []string
 	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "../../../docs/guides/spring-boot.md"), -1) {
 		switch language, body := block[1], block[2]; language {
@@ -37,10 +53,11 @@ func TestSpringBootGuide(t *testing.T) {
 		t.Fatal("the guide shows no output")
 	}
 
-	_, mqttPort, err := net.SplitHostPort(b.MQTT)
+	mqttHost, mqttPort, err := net.SplitHostPort(mqtt)
 	harness.Must(t, err)
-	app := start(t, "spring", "example.Sensors",
-		"--spring.rabbitmq.addresses="+b.AMQP, "--spring.kafka.bootstrap-servers="+b.Kafka, "--mqtt.port="+mqttPort)
+	args = append(args, "--spring.rabbitmq.addresses="+amqp, "--spring.kafka.bootstrap-servers="+kafka,
+		"--mqtt.host="+mqttHost, "--mqtt.port="+mqttPort)
+	app := start(t, "spring", "example.Sensors", args...)
 	for _, line := range output {
 		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
 	}

@@ -1,5 +1,6 @@
 #!/bin/bash
 # Further machines inside the sandbox. Machine N is mqN.example.com at 10.79.0.N, and has its own files, network and systemd.
+# It also has the name brokerN.example.com.
 #
 # usage:  host.sh STEP N
 #   create      makes a machine without Trivium, and boots it
@@ -16,7 +17,7 @@ create() {
 		ip link add hosts type bridge
 		ip address add 10.79.0.254/24 dev hosts
 		ip link set hosts up
-		for i in 1 2 3; do echo "10.79.0.$i mq$i.example.com"; done >>/etc/hosts
+		for i in 1 2 3; do echo "10.79.0.$i mq$i.example.com broker$i.example.com"; done >>/etc/hosts
 	fi
 	ip netns add "$name"
 	ip link add "$name" type veth peer eth0 address "02:00:00:00:00:0$n" netns "$name"

@@ -84,7 +84,7 @@ up() {
 	cp -al "$dir/bin" "$dir/share/bin"
 	cp bin/deploy.test "$dir/share/bin"
 	cp dist/*.deb dist/*.rpm "$dir/share/dist"
-	cp -r --parents LICENSE bin/LICENSES-go.txt protocols/admin/console/static/lib/LICENSES.txt cmd/trivium/deploy docs/guides/secure-cluster.md integration/operations/deploy/sandbox "$dir/share/src"
+	cp -r --parents LICENSE bin/LICENSES-go.txt protocols/admin/console/static/lib/LICENSES.txt cmd/trivium/deploy docs/guides/{secure-cluster,upgrade,backup,recovery}.md integration/operations/deploy/sandbox "$dir/share/src"
 	cp dist/linux-*/trivium "$dir/share/src"
 	chmod -R a+rX "$dir/share"
 	chown -R $base:$base "$cgroup"

@@ -14,7 +14,9 @@ import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
+import org.springframework.boot.ssl.SslBundles;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Profile;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.handler.annotation.Header;
@@ -37,10 +39,24 @@ public class Sensors {
         return new Declarables(queue, BindingBuilder.bind(queue).to(new TopicExchange("amq.topic")).with("sensors/#"));
     }
 
+    @Profile("!tls")
     @Bean
     ApplicationRunner device(@Value("${mqtt.port}") int port) {
         return args -> {
             var client = Mqtt5Client.builder().identifier("kitchen").serverHost("localhost").serverPort(port).buildBlocking();
+            client.connectWith().simpleAuth().username("shop").password("secret".getBytes()).applySimpleAuth().send();
+            client.publishWith().topic("sensors/kitchen").qos(MqttQos.AT_LEAST_ONCE).payload("21.5".getBytes()).send();
+            client.disconnect();
+        };
+    }
+
+    @Bean
+    @Profile("tls")
+    ApplicationRunner secureDevice(@Value("${mqtt.host}") String host, @Value("${mqtt.port}") int port, SslBundles bundles) {
+        return args -> {
+            var trust = bundles.getBundle("trivium").getManagers().getTrustManagerFactory();
+            var client = Mqtt5Client.builder().identifier("kitchen").serverHost(host).serverPort(port)
+                .sslConfig().trustManagerFactory(trust).applySslConfig().buildBlocking();
             client.connectWith().simpleAuth().username("shop").password("secret".getBytes()).applySimpleAuth().send();
             client.publishWith().topic("sensors/kitchen").qos(MqttQos.AT_LEAST_ONCE).payload("21.5".getBytes()).send();
             client.disconnect();
