@@ -57,7 +57,7 @@ func followSpringBootGuide(t *testing.T, b *harness.Broker, amqp, mqtt, kafka st
 	harness.Must(t, err)
 	args = append(args, "--spring.rabbitmq.addresses="+amqp, "--spring.kafka.bootstrap-servers="+kafka,
 		"--mqtt.host="+mqttHost, "--mqtt.port="+mqttPort)
-	app := start(t, "spring", "example.Sensors", args...)
+	app := start(t, "spring", append([]string{"example.Sensors"}, args...)...)
 	for _, line := range output {
 		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
 	}
