@@ -148,6 +148,10 @@ func (c *conn) onCommit(f *wire.Frame) error {
 			return nil
 		}
 	}
+
+	if !tx.Confirmed() {
+		c.Gate.NoteUnconfirmed()
+	}
 	return c.Gate.Hold(tx)
 }
 

@@ -133,7 +133,7 @@ func TestRateQuotaDelaysMessagesEvenOfAClientThatHasLeft(t *testing.T) {
 	subscriber.subscribe("limited")
 	b.API().Must(t, "PUT", "quotas", map[string]any{"vhost": "/", "limits": map[string]int{"max-message-rate": rate}})
 
-	c, begin := dial(t, b.Addresses), time.Now()
+	c, begin := dial(t, b.Addresses, "heart-beat", "0,1000"), time.Now()
 	for _, body := range numbers(count) {
 		c.send("SEND", body, "destination", "limited")
 	}

@@ -204,6 +204,31 @@ func TestRequestsAndRepliesCrossToAMQP(t *testing.T) {
 	want(t, "the reply from STOMP", string(get(t, ch, replies).Body), "pong")
 }
 
+func TestWorkerAnswersADirectReplyTo(t *testing.T) {
+	const replyTo = "amq.rabbitmq.reply-to"
+	c, requests := dial(t, shared), harness.Name("requests")
+	c.subscribe(requests)
+	_, ch := shared.DialAMQP(t)
+	replies, err := ch.Consume(replyTo, "", true, false, false, false, nil)
+	harness.Must(t, err)
+
+	harness.Must(t, ch.Publish("", requests, false, false, amqp.Publishing{ReplyTo: replyTo}))
+	c.publish(c.expect("MESSAGE").Headers["reply-to"], "pong")
+
+	want(t, "reply", string(harness.Receive(t, replies).Body), "pong")
+}
+
+func TestStreamFilterSelectsMessages(t *testing.T) {
+	c, stream := dial(t, shared), harness.Name("stream")
+	for _, fruit := range []string{"apple", "banana", "cherry"} {
+		c.publish(stream, fruit, "x-queue-type", "stream", "x-stream-filter-value", fruit)
+	}
+
+	c.subscribe("/amq/queue/"+stream, "x-stream-offset", "timestamp=1", "x-stream-filter", "apple,cherry")
+
+	want(t, "bodies", c.bodies(2), []string{"apple", "cherry"})
+}
+
 // get takes the next message of a queue over AMQP.
 func get(t *testing.T, ch *amqp.Channel, queue string) (d amqp.Delivery) {
 	t.Helper()
