@@ -362,7 +362,7 @@ func (l *ledger) checkAnswers() *violation {
 		open := period{m.connected, m.during.to}
 		isInterrupted := open.hasAny(l.restarts) || period{0, open.to}.hasAny(l.deletions[m.to.object()])
 		wasDenied := slices.ContainsFunc(l.denials, func(d *denial) bool { return d.user == m.user && d.life.overlaps(open) })
-		isMandatory := m.to.exchange != "" && m.to.exchange != mqttExchange && m.to.exchange != later
+		isMandatory := m.to.exchange != "" && m.to.exchange != mqttExchange && m.to.exchange != later && m.protocol != stomp
 
 		switch {
 		case isInterrupted || wasDenied:

@@ -80,6 +80,9 @@ func (g *generator) queueConsumption(queue, user string) consumption {
 	case p == amqp091:
 		c.isCumulative = g.oneIn(2)
 		c.isTransactional = g.oneIn(4)
+		if c.fitsSTOMP() {
+			c.protocol = stomp
+		}
 	case p.isMQTT():
 		c.subscribe = queue
 		if !strings.HasPrefix(queue, "$share/") {

@@ -42,6 +42,8 @@ func (c *clients) connect(ctx context.Context, l login, now int) (*connection, e
 		conn.publisher, err = openAMQPPublisher(conn.sockets, l)
 	case amqp10:
 		conn.publisher, err = openAMQP10Publisher(ctx, conn.sockets, l)
+	case stomp:
+		conn.publisher, err = openSTOMPPublisher(ctx, conn.sockets, l)
 	case mqtt3, mqtt5:
 		conn.publisher, err = openMQTTPublisher(conn.sockets, l)
 	case kafka:

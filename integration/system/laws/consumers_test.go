@@ -23,7 +23,7 @@ type consumption struct {
 	prefetch int           // or the credit, the Receive Maximum or the size of a fetch
 	habit    []disposition // one of which it picks for each delivery
 
-	// AMQP 0-9-1.
+	// AMQP 0-9-1. A STOMP consumer can be transactional too.
 	isCumulative    bool    // it settles what it holds with the flag multiple
 	isTransactional bool    // it commits each disposition, and rolls back an ack of what it holds
 	binding         address // if set, it declares a temporary queue with this binding
@@ -182,6 +182,8 @@ func (c *consumer) connect() error {
 		err = subscribeAMQP(s, l, c.consumption)
 	case c.protocol == amqp10:
 		err = subscribeAMQP10(ctx, s, l, c.consumption)
+	case c.protocol == stomp:
+		err = subscribeSTOMP(ctx, s, l, c.consumption)
 	case c.protocol.isMQTT():
 		err = subscribeMQTT(s, l, c.consumption, c.state)
 	case c.log != "":
@@ -334,7 +336,7 @@ func (c *consumer) disconnect(how departure) {
 	}
 
 	// An exclusive queue would stay with its connection, and nobody else could empty it.
-	keepsConnection := how == closeChannel && (c.protocol == amqp091 || c.protocol == amqp10) && !c.isExclusive
+	keepsConnection := how == closeChannel && slices.Contains([]protocol{amqp091, amqp10, stomp}, c.protocol) && !c.isExclusive
 	if how != fallSilent && !keepsConnection {
 		s.sockets.drop()
 	}

@@ -61,6 +61,7 @@ func (n *network) startCluster(t *testing.T, nodes int, binary string, args []st
 	cluster := harness.StartCluster(t, harness.ClusterConfig{
 		Nodes:     nodes,
 		Guest:     true,
+		STOMP:     true,
 		Binary:    binary,
 		Args:      append(n.limits.args(), args...),
 		Authority: n.authority,

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
 
-// A protocol is named as in `trivium pub`, except for MQTT 3.1.1.
+// A protocol is named as in `trivium pub`, except for MQTT 3.1.1 and STOMP.
 type protocol string
 
 const (
@@ -21,6 +21,7 @@ const (
 	mqtt5   protocol = "mqtt"
 	mqtt3   protocol = "mqtt3"
 	kafka   protocol = "kafka"
+	stomp   protocol = "stomp"
 	httpAPI protocol = "http"
 )
 
@@ -141,6 +142,9 @@ func (g *generator) publicationTo(to address) publication {
 	}
 	if g.plan.isBusy {
 		g.vary(&p)
+	}
+	if p.fitsSTOMP() {
+		p.protocol = stomp
 	}
 	return p
 }
