@@ -20,7 +20,7 @@ import (
 
 var (
 	enabled  = flag.Bool("applications", false, "run the applications")
-	rabbitMQ = flag.String("rabbitmq", "", "run the AMQP and MQTT applications on the RabbitMQ in this conda environment")
+	rabbitMQ = flag.String("rabbitmq", "", "run the AMQP, MQTT and STOMP applications on the RabbitMQ in this conda environment")
 	kafka    = flag.String("kafka", "", "run the Kafka applications on the Kafka in this directory")
 	only     = flag.String("only", "", "run only the applications whose names match this regular expression")
 )

@@ -36,6 +36,7 @@ type application struct {
 	command string // a file and its arguments
 	jobs    source
 	reports publishing
+	isSTOMP bool
 	isSlow  bool   // it takes a second for each job, and has a backlog when the event begins
 	hasWill bool   // on each connection it prints CONNACK and retains "online" in status/NAME; its will is "offline"
 	bridge  string // if set, it connects to a Mosquitto that has a bridge of this version
@@ -54,6 +55,9 @@ var applications = []application{
 	{name: "rhea", command: "rhea_worker.js", jobs: quorumQueue, reports: confirmed},
 	{name: "rhea-settled", command: "rhea_worker.js settled", jobs: quorumQueue, reports: unconfirmed},
 	{name: "qpid-jms", command: "JmsWorker.java", jobs: quorumQueue, reports: confirmed},
+
+	{name: "stomp-py", command: "stomp_worker.py", jobs: quorumQueue, reports: confirmed, isSTOMP: true},
+	{name: "spring-relay", command: "SpringRelay.java", jobs: exclusiveQueue, reports: unconfirmed, isSTOMP: true},
 
 	{name: "paho-311", command: "paho_device.py 4", jobs: persistentSession, reports: confirmed, hasWill: true},
 	{name: "paho-5", command: "paho_device.py 5", jobs: persistentSession, reports: confirmed, hasWill: true},

@@ -11,7 +11,7 @@ import (
 )
 
 func (s *site) startRabbitMQ(e event) {
-	config := harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: e.nodes, Network: e.needs == network, MQTT: true}
+	config := harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: e.nodes, Network: e.needs == network, MQTT: true, STOMP: true}
 	if !config.Network {
 		config.Settings = []string{"default_user = " + harness.ClusterUser, "default_pass = " + harness.ClusterPassword}
 	}

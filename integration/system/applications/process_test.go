@@ -41,7 +41,7 @@ func newProcess(s *site, a application) *process {
 	p.Logs = filepath.Join(logs, a.name+".log")
 	harness.Must(t, os.WriteFile(p.Logs, nil, 0o644))
 
-	addresses := s.addresses(a.jobs)
+	addresses := s.addresses(a)
 	if a.bridge != "" {
 		addresses = []string{p.startBridge(addresses[0])}
 	}

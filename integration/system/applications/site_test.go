@@ -82,13 +82,15 @@ func (s *site) start(nodes ...node) (waitReady func()) {
 
 func (s *site) lastNode() node { return s.nodes[len(s.nodes)-1] }
 
-// addresses returns each node's listener for the protocol of a source. They are empty if the broker lacks it.
-func (s *site) addresses(jobs source) (addresses []string) {
+// addresses returns each node's listener for the protocol of an application. They are empty if the broker lacks it.
+func (s *site) addresses(a application) (addresses []string) {
 	for _, n := range s.nodes {
 		switch {
-		case jobs == kafkaTopic:
+		case a.isSTOMP:
+			addresses = append(addresses, n.STOMP)
+		case a.jobs == kafkaTopic:
 			addresses = append(addresses, n.Kafka)
-		case jobs.isMQTT():
+		case a.jobs.isMQTT():
 			addresses = append(addresses, n.MQTT)
 		default:
 			addresses = append(addresses, n.AMQP)
@@ -102,7 +104,7 @@ func (s *site) applications() []application {
 	selected, err := regexp.Compile(*only)
 	harness.Must(s.t, err)
 	return slices.DeleteFunc(slices.Clone(applications), func(a application) bool {
-		isUnsupported := s.addresses(a.jobs)[0] == "" || (a.jobs == sharedSubscription && onPeer())
+		isUnsupported := s.addresses(a)[0] == "" || (a.jobs == sharedSubscription && onPeer())
 		return isUnsupported || !selected.MatchString(a.name)
 	})
 }

@@ -15,7 +15,7 @@ import (
 
 func (s *site) startTrivium(e event) {
 	t := s.t
-	config := harness.ClusterConfig{Nodes: e.nodes, Network: e.needs == network, Growing: e.needs == standby}
+	config := harness.ClusterConfig{Nodes: e.nodes, Network: e.needs == network, Growing: e.needs == standby, STOMP: true}
 	var fill func(*testing.T, *harness.Node) (free func())
 	switch e.needs {
 	case diskAlarm:
