@@ -27,6 +27,8 @@ var rateAndTail = []results.Figure{results.Rate, results.P99}
 var comparisons = []comparison{
 	{block: "rates", section: "[One node](#rates-on-one-node)", figures: rateAndTail},
 	{block: "patterns", section: "[Patterns](#clients-that-do-not-batch)", figures: []results.Figure{results.Rate}},
+	{block: "stomp", section: "[STOMP](#stomp)", figures: rateAndTail},
+	{block: "web-stomp", section: "[STOMP](#stomp)", figures: []results.Figure{results.Memory, results.CPUTime}},
 	{block: "sizes", section: "[Sizes](#message-size-and-queue-count)", figures: rateAndTail},
 	{block: "cluster", section: "[Three nodes](#three-nodes)", figures: rateAndTail},
 	{

@@ -35,6 +35,8 @@ var parts = []part{
 	},
 	{name: "rates", minutes: 2.2, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
 	{name: "patterns", minutes: 2, benchmark: "Patterns", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "2ms"}},
+	{name: "stomp", minutes: 0.7, benchmark: "STOMP", needs: []*need{rabbitMQ}},
+	{name: "web-stomp", minutes: 3, benchmark: "STOMPSubscribers", needs: []*need{rabbitMQ}, trial: "-subscribers 100"},
 	{name: "memory", minutes: 0.8, benchmark: "PeakMemory"},
 	{name: "sizes", minutes: 4.3, benchmark: "Sweep", needs: []*need{rabbitMQ}},
 	{
