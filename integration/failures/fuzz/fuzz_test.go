@@ -20,8 +20,8 @@ const (
 	maxOutput = 1 << 20
 )
 
-func startBroker(f *testing.F) *triviumtest.Broker {
-	b, err := triviumtest.New("--memory-limit=512MiB")
+func startBroker(f *testing.F, flags ...string) *triviumtest.Broker {
+	b, err := triviumtest.New(append(flags, "--memory-limit=512MiB")...)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -96,7 +96,7 @@ func (v *victim) run() {
 	defer a.hangUp()
 	v.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"policymaker"}`)
 	v.recreate()
-	attacks := slices.Concat(amqpAttacks(), amqp10Attacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks())
+	attacks := slices.Concat(amqpAttacks(), amqp10Attacks(), stompAttacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks())
 	a.rand.Shuffle(len(attacks), func(i, j int) { attacks[i], attacks[j] = attacks[j], attacks[i] })
 
 	// The last one leaves durable objects for the restart.
@@ -136,7 +136,7 @@ func TestHostileTenant(t *testing.T) {
 	for name, quota := range map[string]int64{"without a quota": -1, "with a quota": 16 << 20} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := harness.Start(t, "--memory-limit", fmt.Sprint(hostileLimit))
+			b := harness.StartSTOMP(t, "--memory-limit", fmt.Sprint(hostileLimit))
 
 			restart := func() {
 				b.Kill()
@@ -165,6 +165,7 @@ func TestHostileTenantInACluster(t *testing.T) {
 			c := harness.StartCluster(t, harness.ClusterConfig{
 				Nodes: 3,
 				Guest: true,
+				STOMP: true,
 				Args:  []string{"--memory-limit", fmt.Sprint(hostileLimit)},
 			})
 

@@ -4,12 +4,14 @@ package flowmap
 import (
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"regexp"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/stomptest"
 )
 
 var measure = flag.Bool("measure", false, "run TestBrowserTimes, which takes six minutes")
@@ -58,6 +60,25 @@ func TestBrowserShowsTheDataOfCommonDevices(t *testing.T) {
 	b := harness.Start(t)
 
 	harness.Client(t, 10*time.Minute, "node", "console_devices.js", b.HTTP, b.MQTT)
+}
+
+// TestBrowserShowsSTOMPClients covers the map, the charts and the list of connections; see
+// integration/support/clients/console_stomp.js.
+func TestBrowserShowsSTOMPClients(t *testing.T) {
+	needBrowser(t)
+	t.Parallel()
+	b := harness.StartSTOMP(t)
+	socket, err := net.Dial("tcp", b.STOMP)
+	harness.Must(t, err)
+	defer socket.Close()
+
+	c := stomptest.NewClient(socket)
+	_, err = c.Connect(t.Context())
+	harness.Must(t, err)
+	harness.Must(t, c.Call(t.Context(), "SUBSCRIBE", "", "destination", "/queue/jobs", "id", "0"))
+	harness.Must(t, c.Call(t.Context(), "SUBSCRIBE", "", "destination", "/topic/prices", "id", "1"))
+
+	harness.Client(t, 10*time.Minute, "node", "console_stomp.js", b.HTTP)
 }
 
 // TestBrowserTimes measures the figures of the benchmarks page. It publishes the readings of an hour within five
