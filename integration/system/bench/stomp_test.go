@@ -46,11 +46,15 @@ var stompBrokers = []func(*testing.B) stompTarget{
 		webSocket := ports.Address(b)
 		host, port, _ := net.SplitHostPort(webSocket)
 		node := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{
-			Prefix:   *rabbitMQ,
-			Nodes:    1,
-			STOMP:    true,
-			Plugins:  []string{"rabbitmq_web_stomp"},
-			Settings: []string{"web_stomp.tcp.ip = " + host, "web_stomp.tcp.port = " + port},
+			Prefix:  *rabbitMQ,
+			Nodes:   1,
+			STOMP:   true,
+			Plugins: []string{"rabbitmq_web_stomp"},
+			Settings: []string{
+				"web_stomp.tcp.ip = " + host,
+				"web_stomp.tcp.port = " + port,
+				"web_stomp.ws_opts.idle_timeout = 3600000", // the first page is idle until the last has connected
+			},
 		}).Nodes[0]
 		for !harness.Listening(webSocket)() {
 			<-time.After(100 * time.Millisecond)
