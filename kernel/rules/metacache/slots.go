@@ -46,6 +46,14 @@ func SetSlots(tenant string, s Slots) catalog.Op {
 // Group returns the data group of a slot.
 func (s Slots) Group(slot int) uint32 { return binary.BigEndian.Uint32(s[slot*slotSize:]) }
 
+// sessionGroups returns the argument of routing.Table.SetSessionGroups. It is nil if s is nil.
+func (s Slots) sessionGroups() func(clientID string) uint32 {
+	if s == nil {
+		return nil
+	}
+	return func(clientID string) uint32 { return s.Group(SlotOf(clientID)) }
+}
+
 // SessionGroup returns the data group that stores the session of a client ID. ok is false before
 // the tenant's first session.
 func (t *Tenant) SessionGroup(clientID string) (_ kernel.Location, ok bool) {

@@ -2,6 +2,7 @@ package metacache
 
 import (
 	"maps"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
@@ -27,6 +28,7 @@ type draft struct {
 	table         *routing.Table
 	routes        pmap.Map[*catalog.ShareGroup]
 	policyChanged bool
+	slotsChanged  bool
 }
 
 // draft returns the draft of a tenant. The draft of a missing tenant is never published.
@@ -111,6 +113,10 @@ func (u *update) apply(op catalog.Op) {
 		u.updateTopicFlags(op.Topic)
 	case catalog.DropHolder:
 		u.updateTopicFlags(op.Topic)
+	case catalog.PutValue:
+		if tenant, ok := strings.CutPrefix(op.Key, catalog.SlotsPrefix); ok {
+			u.draft(tenant).slotsChanged = true
+		}
 	}
 }
 
@@ -239,8 +245,10 @@ func (u *update) publish() {
 	for t, d := range u.drafts {
 		routes := d.routes
 		t.routes.Store(&routes)
-		if d.table != t.Table() {
-			t.setTable(d.table.SetRevision(u.after.Revision()))
+		if d.table != t.Table() || d.slotsChanged {
+			// This is the only place that gives a table its slots, so they have the revision of its inbox topics.
+			table := d.table.SetSessionGroups(SlotsOf(u.after, t.name).sessionGroups())
+			t.setTable(table.SetRevision(u.after.Revision()))
 		}
 	}
 

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// The patterns in kernel.Topic.Filters are MQTT topic filters with two extensions, neither of
+// The patterns in kernel.Topic.Filters are MQTT topic filters with three extensions, none of
 // which is valid in a filter.
 const (
 	// AnyDollar, as the first level, matches every first level that begins with $.
@@ -18,6 +18,10 @@ const (
 	// Kafka topic reaches only subscriptions without wildcards, so a pattern with wildcards matches such a message
 	// only if the pattern has this prefix.
 	ExactPrefix = "#="
+	// OwnID, as a level, matches the client IDs whose sessions belong to the data group of the inbox topic. For
+	// example, "dev/+id/#" stands for sessions that each subscribe to dev/ID/# with their own client ID. A pattern has
+	// at most one such level. As the first level it matches nothing that begins with $.
+	OwnID = "+id"
 )
 
 // ParsePattern returns an entry of kernel.Topic.Filters without ExactPrefix, and whether it stands
@@ -30,11 +34,52 @@ func ParsePattern(entry string) (pattern string, exact bool) {
 // InboxTopic returns the name of the topic of kind kernel.Inbox in a data group.
 func InboxTopic(group uint32) string { return "amq.inbox." + strconv.FormatUint(uint64(group), 10) }
 
+// SetSessionGroups sets the function that returns the data group of a client ID's session. The function must be safe
+// for concurrent use, and must always return the same group for an ID. If it is nil, which is the default, OwnID
+// matches every value.
+//
+// groupOf and the table's inbox topics must come from the same catalog revision. The table may then be outdated
+// without harm: if a split has moved a session since, the message goes to the inbox topic that had the session, whose
+// kernel.Topic.Copies have grown, and so it is passed on to the copies. With newer inbox topics and older groups, the
+// message would stay in a data group that the session has left.
+func (t *Table) SetSessionGroups(groupOf func(clientID string) uint32) *Table {
+	c := *t
+	c.inboxes.groupOf = groupOf
+	return &c
+}
+
 // inboxIndex finds the inbox topics of a tenant by their patterns. The zero value is empty.
 type inboxIndex struct {
-	topics []*Topic
-	all    trie[*Topic]
-	exact  trie[*Topic] // the patterns that stand for subscriptions without wildcards
+	topics  []*Topic
+	all     trie[*inboxPattern]
+	exact   trie[*inboxPattern]          // the patterns that stand for subscriptions without wildcards
+	groupOf func(clientID string) uint32 // see Table.SetSessionGroups
+}
+
+// inboxPattern is an entry of an inbox topic's kernel.Topic.Filters.
+type inboxPattern struct {
+	topic   *Topic
+	filter  string // the path in a trie: the entry without ExactPrefix, and with + in place of OwnID
+	key     string // distinguishes the patterns that have the same filter
+	exact   bool   // see ParsePattern
+	idLevel int    // the index of the level OwnID, or -1
+}
+
+func newInboxPattern(topic *Topic, entry string) inboxPattern {
+	filter, exact := ParsePattern(entry)
+	levels := strings.Split(filter, "/")
+	idLevel := slices.Index(levels, OwnID)
+	if idLevel >= 0 {
+		levels[idLevel] = "+"
+	}
+
+	return inboxPattern{
+		topic:   topic,
+		filter:  strings.Join(levels, "/"),
+		key:     topic.Name + " " + entry,
+		exact:   exact,
+		idLevel: idLevel,
+	}
 }
 
 func (x inboxIndex) get(name string) (*Topic, bool) {
@@ -50,10 +95,10 @@ func (x inboxIndex) put(topic *Topic) inboxIndex {
 	x = x.delete(topic.Name)
 	x.topics = append(slices.Clip(x.topics), topic)
 	for _, entry := range topic.Filters {
-		pattern, exact := ParsePattern(entry)
-		x.all = x.all.put(&filterGrammar, pattern, topic.Name, topic)
-		if exact {
-			x.exact = x.exact.put(&filterGrammar, pattern, topic.Name, topic)
+		p := newInboxPattern(topic, entry)
+		x.all = x.all.put(&filterGrammar, p.filter, p.key, &p)
+		if p.exact {
+			x.exact = x.exact.put(&filterGrammar, p.filter, p.key, &p)
 		}
 	}
 	return x
@@ -66,10 +111,10 @@ func (x inboxIndex) delete(name string) inboxIndex {
 	}
 	x.topics = slices.DeleteFunc(slices.Clone(x.topics), func(t *Topic) bool { return t == old })
 	for _, entry := range old.Filters {
-		pattern, exact := ParsePattern(entry)
-		x.all = x.all.delete(&filterGrammar, pattern, name)
-		if exact {
-			x.exact = x.exact.delete(&filterGrammar, pattern, name)
+		p := newInboxPattern(old, entry)
+		x.all = x.all.delete(&filterGrammar, p.filter, p.key)
+		if p.exact {
+			x.exact = x.exact.delete(&filterGrammar, p.filter, p.key)
 		}
 	}
 	return x
@@ -84,11 +129,30 @@ func (x *inboxIndex) match(name kernel.InboxName, fn func(*Topic)) {
 	if patterns.root == nil {
 		return
 	}
-	patterns.match(&filterGrammar, name.Name, fn)
+
+	found := func(p *inboxPattern) {
+		if x.matchesOwnID(p, name.Name) {
+			fn(p.topic)
+		}
+	}
+	patterns.match(&filterGrammar, name.Name, found)
 	if strings.HasPrefix(name.Name, "$") && patterns.root.words.Has(AnyDollar) {
 		first, _, _ := strings.Cut(name.Name, "/")
-		patterns.match(&filterGrammar, AnyDollar+name.Name[len(first):], fn)
+		patterns.match(&filterGrammar, AnyDollar+name.Name[len(first):], found)
 	}
+}
+
+// matchesOwnID reports whether a name that matches the filter of p also matches its level OwnID, if it has one.
+func (x *inboxIndex) matchesOwnID(p *inboxPattern, name string) bool {
+	if p.idLevel < 0 || x.groupOf == nil {
+		return true
+	}
+
+	var clientID string
+	for range p.idLevel + 1 {
+		clientID, name, _ = strings.Cut(name, "/")
+	}
+	return x.groupOf(clientID) == p.topic.Location.Group
 }
 
 // has reports whether match finds a topic.

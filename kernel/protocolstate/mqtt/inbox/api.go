@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox/superset"
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
@@ -56,6 +57,11 @@ type Subscription struct {
 
 // route returns the filter that the messages of a subscription match.
 func (s *Subscription) route() string { return cmp.Or(s.Scope, s.Filter) }
+
+// routeFor returns what the superset must cover for this subscription of a session.
+func (s *Subscription) routeFor(clientID string) superset.Subscription {
+	return superset.Subscription{ClientID: clientID, Filter: s.route()}
+}
 
 // State is what a new attachment finds in an inbox.
 type State struct {

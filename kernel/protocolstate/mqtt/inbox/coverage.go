@@ -34,40 +34,40 @@ type coverage struct {
 	set      *superset.Set // in force on all nodes; nil if that is not known
 	topic    kernel.TopicID
 	revision uint64
-	wanted   []string          // the filters that wait for the next change
-	recent   *superset.Builder // nil unless a rebuild is running; the filters covered since it began
+	wanted   []superset.Subscription // those that wait for the next change
+	recent   *superset.Builder       // nil unless a rebuild is running; the subscriptions covered since it began
 }
 
-// cover returns the inbox topic once every node routes by a superset of filters.
-func (c *coverage) cover(ctx context.Context, filters []string) (topic kernel.TopicID, revision uint64, err error) {
+// cover returns the inbox topic once every node routes by a superset of subs.
+func (c *coverage) cover(ctx context.Context, subs []superset.Subscription) (topic kernel.TopicID, revision uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	for i := 0; i < len(filters) && c.recent != nil; i++ {
-		c.recent.Add(filters[i])
+	for i := 0; i < len(subs) && c.recent != nil; i++ {
+		c.recent.Add(subs[i])
 	}
-	if c.covers(filters) {
+	if c.covers(subs) {
 		return c.topic, c.revision, nil
 	}
 
-	c.wanted = append(c.wanted, filters...)
+	c.wanted = append(c.wanted, subs...)
 	if err := c.beginChange(ctx); err != nil {
 		return topic, 0, err
 	}
 	defer c.endChange()
 
-	if !c.covers(filters) {
-		wanted := append(c.wanted, filters...)
+	if !c.covers(subs) {
+		wanted := append(c.wanted, subs...)
 		c.wanted = nil
 		err = c.change(ctx, func(current []string) []string { return superset.New(current).Add(wanted...) })
 	}
 	return c.topic, c.revision, err
 }
 
-// covers reports whether the filters need no change. The caller holds mu.
-func (c *coverage) covers(filters []string) bool {
+// covers reports whether the subscriptions need no change. The caller holds mu.
+func (c *coverage) covers(subs []superset.Subscription) bool {
 	_, exists := c.inboxes.service.cfg.View.State().TopicByID(c.topic)
-	return exists && c.set != nil && !slices.ContainsFunc(filters, func(f string) bool { return !c.set.Covers(f) })
+	return exists && c.set != nil && !slices.ContainsFunc(subs, func(s superset.Subscription) bool { return !c.set.Covers(s) })
 }
 
 // beginChange waits for the change in progress. The caller holds mu, which is released meanwhile.
@@ -173,12 +173,12 @@ func (c *coverage) replace(set *inboxSet, list []string) error {
 func (set *inboxSet) buildSuperset() ([]string, error) {
 	var builder superset.Builder
 	err := set.store.Iterate(set.keys.sessions(), func(key, value []byte) error {
-		if _, suffix := set.keys.splitSessionKey(key); len(suffix) > 0 {
+		if clientID, suffix := set.keys.splitSessionKey(key); len(suffix) > 0 {
 			versions, err := decodeSubscription(0, value)
 			if err != nil {
 				return err
 			}
-			builder.Add(versions[0].route())
+			builder.Add(versions[0].routeFor(string(clientID)))
 		}
 		return set.err()
 	})

@@ -87,7 +87,8 @@ func (set *inboxSet) loadSessions() error {
 		routed = superset.New(topic.Filters)
 	}
 	err := set.eachSession(func(s *session) {
-		if slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !sub.isFormer() && !routed.Covers(sub.route()) }) {
+		isUncovered := func(sub *subscription) bool { return !sub.isFormer() && !routed.Covers(sub.routeFor(s.clientID)) }
+		if slices.ContainsFunc(s.subs, isUncovered) {
 			set.uncovered.Store(true)
 		}
 		set.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox/superset"
 )
 
 // change calls fn under inboxSet.mu with a session that has an inbox. If the session has no inbox, change only commits
@@ -154,16 +155,16 @@ func (ib *Inboxes) Subscribe(
 		return state, ib.change(ctx, n, extraWrites, func(set *inboxSet, _ *session) error { return set.commit(nil, extraWrites) })
 	}
 
-	filters := make([]string, len(subs))
+	routes := make([]superset.Subscription, len(subs))
 	for i := range subs {
-		filters[i] = subs[i].route()
+		routes[i] = subs[i].routeFor(n.ClientID)
 	}
 
 	c := ib.coverageOf(n.Tenant)
 	c.subscribing.RLock()
 	defer c.subscribing.RUnlock()
 
-	if state.Topic, state.Revision, err = c.cover(ctx, filters); err != nil {
+	if state.Topic, state.Revision, err = c.cover(ctx, routes); err != nil {
 		return State{}, err
 	}
 	set, err := ib.openSet(ctx, state.Topic, state.Revision)

@@ -116,7 +116,8 @@ func TestSupersetShrinksAfterUnsubscribe(t *testing.T) {
 	f.until("the superset has only the remaining filter", func() bool {
 		topic, _ := f.broker.View.State().TopicByID(f.topic)
 		set := superset.New(topic.Filters)
-		return set.Covers("cmd/+") && !set.Covers("telemetry/#")
+		return set.Covers(superset.Subscription{ClientID: "c", Filter: "cmd/+"}) &&
+			!set.Covers(superset.Subscription{ClientID: "c", Filter: "telemetry/#"})
 	})
 }
 

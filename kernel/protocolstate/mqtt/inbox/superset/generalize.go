@@ -59,12 +59,7 @@ func generalize(p pattern, others []pattern) (_ pattern, ok bool) {
 
 // justifies reports whether members vary enough at each position to be replaced by wide.
 func justifies(members []pattern, wide pattern, at positions) bool {
-	lastFixed := -1
-	for i, level := range wide.levels {
-		if !isWildcard(level) {
-			lastFixed = i
-		}
-	}
+	lastFixed := wide.lastFixed()
 	if lastFixed < 0 && len(members) < anyValues {
 		return false
 	}

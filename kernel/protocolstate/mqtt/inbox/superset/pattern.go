@@ -56,7 +56,34 @@ func (p pattern) wildcard(i int) string {
 
 func isWildcard(level string) bool { return level == "+" || level == routing.AnyDollar }
 
-// covers reports whether p matches every name that q matches.
+// withOwnID returns p with routing.OwnID in place of the first level that is clientID. It returns p if there is none.
+func (p pattern) withOwnID(clientID string) pattern {
+	if kernel.HasWildcard(clientID) { // in a filter, + is a wildcard even for the client of that name
+		return p
+	}
+
+	for i, level := range p.levels {
+		if level == clientID && (i > 0 || !p.dollar()) {
+			p.levels = slices.Clone(p.levels)
+			p.levels[i] = routing.OwnID
+			break
+		}
+	}
+	return p
+}
+
+// lastFixed returns the index of the last level that matches only one value, or -1.
+func (p pattern) lastFixed() int {
+	for i, level := range slices.Backward(p.levels) {
+		if !isWildcard(level) && level != routing.OwnID {
+			return i
+		}
+	}
+	return -1
+}
+
+// covers reports whether p matches every name that q matches. routing.OwnID covers only itself. It does not cover a
+// client ID of the data group, because the subscriber may be another session, which a split can separate from that ID.
 func (p pattern) covers(q pattern) bool {
 	if (q.exact && !p.exact) || p.dollar() != q.dollar() || len(q.levels) < len(p.levels) {
 		return false
@@ -95,15 +122,20 @@ type positions uint32
 
 func (ps positions) has(i int) bool { return ps&(1<<i) != 0 }
 
-// differences returns where p and q differ. ok is false if they have different shapes.
+// differences returns where p and q differ. ok is false if they have different shapes. The position of routing.OwnID
+// is part of the shape, so that generalize does not replace it with a wildcard.
 func (p pattern) differences(q pattern) (at positions, ok bool) {
 	if len(p.levels) != len(q.levels) || p.open != q.open || p.exact != q.exact || p.dollar() != q.dollar() {
 		return 0, false
 	}
 	for i, level := range p.levels {
-		if level != q.levels[i] {
-			at |= 1 << i
+		if level == q.levels[i] {
+			continue
 		}
+		if level == routing.OwnID || q.levels[i] == routing.OwnID {
+			return 0, false
+		}
+		at |= 1 << i
 	}
 	return at, true
 }

@@ -12,22 +12,25 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// catalog adds filters one at a time, as a leader does, and counts the commits.
-type catalog struct {
+// byBackend returns a subscription of a session whose client ID is in no filter.
+func byBackend(filter string) Subscription { return Subscription{ClientID: "backend", Filter: filter} }
+
+// leader adds filters one at a time, and counts the commits.
+type leader struct {
 	list    []string
 	set     Set
 	commits int
 }
 
-func (c *catalog) subscribe(t *testing.T, filter string) {
+func (c *leader) subscribe(t *testing.T, filter string) {
 	t.Helper()
-	if c.set.Covers(filter) {
+	if c.set.Covers(byBackend(filter)) {
 		return
 	}
-	next := c.set.Add(filter)
+	next := c.set.Add(byBackend(filter))
 	c.set = *New(next)
 
-	if !c.set.Covers(filter) || len(next) <= len(c.list) || len(next) > MaxPatterns || !slices.IsSorted(next) {
+	if !c.set.Covers(byBackend(filter)) || len(next) <= len(c.list) || len(next) > MaxPatterns || !slices.IsSorted(next) {
 		t.Fatalf("adding %q to %q gave %q, want a longer sorted list that covers it", filter, c.list, next)
 	}
 
@@ -66,7 +69,7 @@ func TestFleetsConverge(t *testing.T) {
 		{"reserved first level", func(i int) string { return fmt.Sprint("$d", i) }, 8, "d7/cmd"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			var c catalog
+			var c leader
 			for i := range 2000 {
 				prefix := tc.prefix(i)
 				c.subscribe(t, prefix+"/cmd")
@@ -84,7 +87,7 @@ func TestFleetsConverge(t *testing.T) {
 }
 
 func TestSeveralCommandTopicsDoNotMatchTelemetry(t *testing.T) {
-	var c catalog
+	var c leader
 	for i := range 100 {
 		for _, kind := range []string{"cmd", "ota", "reboot", "shadow", "jobs", "time"} {
 			c.subscribe(t, fmt.Sprintf("dev/%d/%s", i, kind))
@@ -98,8 +101,8 @@ func TestSeveralCommandTopicsDoNotMatchTelemetry(t *testing.T) {
 func TestBuilderDropsCoveredPatterns(t *testing.T) {
 	var b Builder
 	for i := range 1000 {
-		b.Add(fmt.Sprintf("dev/%d/cmd", i))
-		b.Add(fmt.Sprintf("dev/%d/cfg/#", i))
+		b.Add(byBackend(fmt.Sprintf("dev/%d/cmd", i)))
+		b.Add(byBackend(fmt.Sprintf("dev/%d/cfg/#", i)))
 	}
 	if got, want := b.List(), []string{routing.ExactPrefix + "dev/+/cmd", "dev/+/cfg/#"}; !slices.Equal(got, want) {
 		t.Errorf("list = %q, want %q", got, want)
@@ -107,7 +110,7 @@ func TestBuilderDropsCoveredPatterns(t *testing.T) {
 }
 
 func TestWildcardSubscriptionDoesNotMatchQueues(t *testing.T) {
-	var c catalog
+	var c leader
 	for _, filter := range []string{"#", "+", "alerts"} {
 		c.subscribe(t, filter)
 	}
@@ -165,13 +168,13 @@ func TestSupersetLosesNoName(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		values := []int{3, 40, 1 << 20}[seed%3]
 		depth := []int{2, 4, 8, 24}[seed%4]
-		var c catalog
+		var c leader
 		var rebuilt Builder
 		names := make(map[string]string)
 		for range 2000 {
 			filter, name := randomFilter(random, values, depth)
 			c.subscribe(t, filter)
-			rebuilt.Add(filter)
+			rebuilt.Add(byBackend(filter))
 			names[filter] = name
 		}
 
@@ -179,7 +182,7 @@ func TestSupersetLosesNoName(t *testing.T) {
 		for _, list := range [][]string{c.list, rebuilt.List()} {
 			table, set := tableOf(list), New(list)
 			for filter, name := range names {
-				if !set.Covers(filter) {
+				if !set.Covers(byBackend(filter)) {
 					t.Fatalf("seed %d: %q does not cover %q", seed, list, filter)
 				}
 				if retained.NewFilter(filter).Matches(name) && len(table.Name(name).Inboxes) == 0 {
@@ -195,7 +198,7 @@ func TestSupersetLosesNoName(t *testing.T) {
 
 // TestCommitsAreBounded uses filters that share nothing that could be generalized.
 func TestCommitsAreBounded(t *testing.T) {
-	var c catalog
+	var c leader
 	for i := range 5000 {
 		first := []string{"a", "$a"}[i%2]
 		last := []string{"", "/#"}[i/2%2]
