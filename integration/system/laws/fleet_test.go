@@ -21,7 +21,7 @@ import (
 //
 // Devices publish over MQTT. The receivers are MQTT subscribers, and consumers of the other protocols that have a queue
 // each. Nothing fails, so the laws are simple: every receiver gets each message with QoS 1 or 2, unchanged and in order,
-// and no client gets an error.
+// and no client gets an error. Before that, a backend sends commands to single devices; see fleet_commands_test.go.
 
 // The MQTT topics of a fleet.
 const (
@@ -38,6 +38,10 @@ type fleet struct {
 	retainer  device   // publishes before any receiver connects
 	devices   []device
 	receivers []receiver
+	binary    string // of the nodes; empty selects the default
+
+	backend    device // sends the commands
+	addressees []addressee
 }
 
 func drawFleet(seed uint64) fleet {
@@ -59,6 +63,8 @@ func drawFleet(seed uint64) fleet {
 	for i, p := range protocols {
 		f.receivers = append(f.receivers, drawReceiver(random, fmt.Sprint("receiver", i), p, f.limits))
 	}
+
+	f.backend, f.addressees = drawCommands(random)
 	return f
 }
 
@@ -69,6 +75,10 @@ func (f fleet) String() string {
 	}
 	for _, r := range f.receivers {
 		lines = append(lines, fmt.Sprintf("%+v", r))
+	}
+	lines = append(lines, f.backend.String())
+	for _, a := range f.addressees {
+		lines = append(lines, a.String())
 	}
 	return strings.Join(lines, "\n")
 }
@@ -102,12 +112,17 @@ func (f fleet) run(t *testing.T) *violation {
 		}
 	}
 
-	r.cluster = r.network.startCluster(t, f.nodes, "", f.options)
+	r.cluster = r.network.startCluster(t, f.nodes, f.binary, f.options)
 	_, channel := r.at(0).DialAMQP(t)
 	for _, receiver := range f.receivers {
 		if receiver.source == byQueue {
 			harness.Declare(t, channel, receiver.name, "fleet.reading.*")
 		}
+	}
+
+	if err := r.sendCommands(); err != nil {
+		r.check(f.backend.name, err)
+		return r.network.violation.Load()
 	}
 
 	r.check(f.retainer.name, f.retainer.publish(r))

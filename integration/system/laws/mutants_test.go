@@ -1,6 +1,8 @@
 package laws
 
 import (
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/codebase/mutants"
@@ -37,6 +39,33 @@ func TestDefaultSeedsCatchMutants(t *testing.T) {
 				}
 			}
 			t.Errorf("none of the first %d seeds breaks a law", defaultSeeds)
+		})
+	}
+}
+
+// TestFleetsCatchMutants does the same for bugs in the routing of commands, which show only with several data groups.
+func TestFleetsCatchMutants(t *testing.T) {
+	slow.Skip(t)
+	mutants.SkipIfUnwanted(t)
+	wanted := map[string]law{"own-id-covers-other-sessions": accounting, "own-id-ignored": noInterference}
+	binary := mutants.Broker(t, slices.Sorted(maps.Keys(wanted))...)
+
+	for name, want := range wanted {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("SELECTED_MUTANT", name)
+			for seed := uint64(1); seed <= defaultSeeds; seed++ {
+				f := drawFleet(seed)
+				if f.nodes == 1 {
+					continue
+				}
+
+				f.binary = binary
+				if found := f.run(t); found != nil && found.law == want {
+					t.Logf("seed %d: %v", seed, found)
+					return
+				}
+			}
+			t.Errorf("none of the first %d fleets breaks the law %q", defaultSeeds, want)
 		})
 	}
 }
