@@ -44,6 +44,7 @@ func (r *renderer) block(name string) string {
 		"http":         r.http,
 		"errors":       r.errorCounts,
 		"replay":       r.replay,
+		"nodes":        r.nodes,
 		"readme-stack": r.readmeStack,
 		"readme-rates": r.readmeRates,
 		"readme-waits": r.readmeWaits,
@@ -200,6 +201,29 @@ func (r *renderer) replay() string {
 		t.add(cells...)
 	}
 	return t.String() + r.remarks("replay")
+}
+
+func (r *renderer) nodes() string {
+	p := r.part("nodes")
+	t := table{append([]string{"The busiest node"}, p.Rows()...)}
+	for _, line := range []struct {
+		scenario string
+		figure   results.Figure
+	}{
+		{results.Idle, results.CPUShare},
+		{results.Idle, results.SentRate},
+		{results.QueuedMessage, results.CPUPerMessage},
+		{results.QueuedMessage, results.BytesSent},
+		{results.Command, results.CPUPerMessage},
+		{results.Command, results.BytesSent},
+	} {
+		cells := []string{line.scenario + ": " + units[line.figure]}
+		for _, size := range p.Rows() {
+			cells = append(cells, spread(line.figure, p.Get(size, line.scenario, line.figure)))
+		}
+		t.add(cells...)
+	}
+	return t.String() + r.remarks("nodes")
 }
 
 func (r *renderer) http() string {

@@ -28,6 +28,8 @@ var units = map[results.Figure]string{
 	results.BytesRead:       "bytes read",
 	results.BytesStored:     "bytes stored",
 	results.BytesFetched:    "bytes fetched",
+	results.BytesSent:       "bytes sent",
+	results.SentRate:        "kB sent a second",
 	results.Elapsed:         "seconds",
 	results.LongestWait:     "longest wait, s",
 	results.Syncs:           "syncs in a row",

@@ -27,6 +27,13 @@ const (
 // TopicAlone is the row of the part "replay" with which the others are compared.
 const TopicAlone = "The topic alone"
 
+// The scenarios of the part "nodes". Its rows are the sizes of the cluster, and these take the place of the brokers.
+const (
+	Idle          = "Idle"
+	QueuedMessage = "Queued message"
+	Command       = "Command"
+)
+
 // Figure names a quantity and its unit.
 type Figure string
 
@@ -47,6 +54,8 @@ const (
 	BytesRead       Figure = "bytes_read_per_message"
 	BytesStored     Figure = "bytes_stored_per_message"
 	BytesFetched    Figure = "bytes_fetched_per_message"
+	BytesSent       Figure = "bytes_sent_per_message"
+	SentRate        Figure = "sent_kb_per_second"
 	Elapsed         Figure = "seconds"
 	LongestWait     Figure = "longest_wait_seconds" // at most WaitLimit
 	Syncs           Figure = "syncs_in_a_row"

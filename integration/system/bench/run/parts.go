@@ -75,6 +75,7 @@ var parts = []part{
 		trial: "-warmup 0s -seconds 0.05",
 		args:  []string{"-only", "^Produce,|^Consume, 1 KiB|latency, 100 B", "-seconds", "1"},
 	},
+	{name: "nodes", minutes: 3, benchmark: "Nodes"},
 	{name: "syncs", minutes: 2, benchmark: "Syncs", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "40ms"}},
 	{
 		name:      "slow-disk",
