@@ -251,9 +251,26 @@ func (p *Process) ReadBytes() int64 { return p.procValues("io")["rchar"] }
 
 // SentBytes returns the bytes that the process has sent on its open TCP connections. It is 0 without
 // the program ss.
-func (p *Process) SentBytes() (sum int64) {
+func (p *Process) SentBytes() int64 { return p.sentBytes(listSockets()) }
+
+// SentBytes returns Process.SentBytes of each node, all from the same moment.
+func (c *Cluster) SentBytes() []int64 {
+	sockets := listSockets()
+	sent := make([]int64, len(c.Nodes))
+	for i, n := range c.Nodes {
+		sent[i] = n.sentBytes(sockets)
+	}
+	return sent
+}
+
+// listSockets returns a line for each TCP connection of the machine.
+func listSockets() string {
 	out, _ := exec.Command("ss", "--tcp", "--info", "--numeric", "--processes", "--oneline").Output()
-	for line := range strings.Lines(string(out)) {
+	return string(out)
+}
+
+func (p *Process) sentBytes(sockets string) (sum int64) {
+	for line := range strings.Lines(sockets) {
 		if _, rest, ok := strings.Cut(line, " bytes_sent:"); ok && strings.Contains(line, fmt.Sprintf("pid=%d,", p.PID())) {
 			n, _ := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 			sum += n

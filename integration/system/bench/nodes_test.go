@@ -44,7 +44,7 @@ func BenchmarkNodes(b *testing.B) {
 
 			var idle usage
 			for range *runs {
-				idle = measureUsage(c.Nodes, pause)
+				idle = measureUsage(c, pause)
 				record(b, row, results.Idle, results.Figures{
 					results.CPUShare: 100 * slices.Max(idle.cpu) / idle.seconds,
 					results.SentRate: slices.Max(idle.bytes) / 1000 / idle.seconds,
@@ -54,12 +54,12 @@ func BenchmarkNodes(b *testing.B) {
 			measure := func(scenario string, each int, send func(each int) error) {
 				harness.Must(b, send(spreadWindow)) // opens the streams between the nodes
 				for range *runs {
-					used := measureUsage(c.Nodes, func() { harness.Must(b, send(each)) })
+					used := measureUsage(c, func() { harness.Must(b, send(each)) })
 					record(b, row, scenario, used.perMessage(idle, each*spreadPublishers))
 				}
 			}
-			measure(results.QueuedMessage, int(400*seconds), openQueues(b, c.Nodes))
-			measure(results.Command, int(120*seconds), openDevices(b, c.Nodes))
+			measure(results.QueuedMessage, int(300*seconds), openQueues(b, c.Nodes))
+			measure(results.Command, int(100*seconds), openDevices(b, c.Nodes))
 		})
 	}
 }
@@ -70,25 +70,19 @@ type usage struct {
 	cpu, bytes []float64
 }
 
-func measureUsage(nodes []*harness.Node, work func()) usage {
-	u := usage{cpu: make([]float64, len(nodes)), bytes: make([]float64, len(nodes))}
-	for i, n := range nodes {
-		u.bytes[i] = -float64(n.SentBytes())
-	}
-	for i, n := range nodes {
-		u.cpu[i] = -n.CPU().Seconds()
+func measureUsage(c *harness.Cluster, work func()) usage {
+	u := usage{cpu: make([]float64, len(c.Nodes)), bytes: make([]float64, len(c.Nodes))}
+	add := func(sign float64) time.Time {
+		for i, sent := range c.SentBytes() {
+			u.bytes[i] += sign * float64(sent)
+			u.cpu[i] += sign * c.Nodes[i].CPU().Seconds()
+		}
+		return time.Now()
 	}
 
-	began := time.Now()
+	began := add(-1)
 	work()
-	u.seconds = time.Since(began).Seconds()
-
-	for i, n := range nodes {
-		u.cpu[i] += n.CPU().Seconds()
-	}
-	for i, n := range nodes {
-		u.bytes[i] += float64(n.SentBytes())
-	}
+	u.seconds = add(1).Sub(began).Seconds()
 	return u
 }
 

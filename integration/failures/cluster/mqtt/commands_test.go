@@ -27,8 +27,8 @@ func TestCommandIsSentToOneDataGroup(t *testing.T) {
 	const commands, size, mostCopies = 20, 1_000_000, 4.5
 	c := startDevices(t, 7, 100)
 	sentBytes := func() (sum int64) {
-		for _, n := range c.Nodes {
-			sum += n.SentBytes()
+		for _, sent := range c.SentBytes() {
+			sum += sent
 		}
 		return sum
 	}
