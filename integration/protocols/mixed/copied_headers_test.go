@@ -118,15 +118,16 @@ func TestCopiedHeadersInstructNothing(t *testing.T) {
 			var relays []func()
 			for fromName, from := range workerProtocols {
 				for toName, to := range workerProtocols {
-					// Kafka consumers get a record as it is stored, so they see the ID under the publisher's name.
-					if kindName == "deduplicated" && fromName == "kafka" && toName != "kafka" {
-						continue
-					}
-
 					r := newRelay(t, at, strings.Join([]string{kindName, fromName, toName}, "_"))
 					kind.send(&r)
 					relays = append(relays, func() {
-						to.publish(r, from.receive(r))
+						m := from.receive(r)
+						if fromName == "kafka" {
+							// Kafka consumers get a record as it is stored, so the worker must remove the ID itself.
+							delete(m.headers, dedupID)
+						}
+
+						to.publish(r, m)
 						copied := r.takeCopy(kind.isLater)
 						if kind.check != nil {
 							kind.check(r, copied)

@@ -39,6 +39,9 @@ type amqpConn struct {
 	user    string
 }
 
+// isTrivium reports whether the other broker is a Trivium. Its product name does not show that, because it is a setting.
+func (c *amqpConn) isTrivium() bool { return c.Properties["trivium_version"] != nil }
+
 // dialAMQP connects and calls setUp, both within ctx. buffer is nil for a target.
 func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefetch, setUp func(*amqpConn) error) error {
 	secure, err := tlsConfig(u)

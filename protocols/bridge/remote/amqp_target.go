@@ -22,9 +22,8 @@ var errNack = errors.New("the broker has rejected the message; a queue may be fu
 // amqpTarget publishes mandatory messages to another broker, with confirms.
 type amqpTarget struct {
 	stallWatch
-	conn      *amqpConn
-	isTrivium bool
-	limit     queueLimit // of the queue that last rejected a message
+	conn  *amqpConn
+	limit queueLimit // of the queue that last rejected a message
 	// denied holds the addresses that the broker has denied. A message for such an address is sent alone, because a
 	// denial closes the channel, and the confirms of earlier messages are lost with it.
 	denied map[amqpAddress]bool
@@ -48,7 +47,7 @@ const (
 func openAMQPTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &amqpTarget{denied: map[amqpAddress]bool{}}
 	return t, dialAMQP(ctx, spec, u, nil, func(c *amqpConn) error {
-		t.conn, t.traffic, t.isTrivium = c, &c.traffic, c.Properties["product"] == "Trivium"
+		t.conn, t.traffic = c, &c.traffic
 		if spec.Target.Queue != "" {
 			if err := c.ensureQueue(&spec.Target); err != nil {
 				return err
@@ -182,7 +181,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {
 	exchange, key, p, err := amqpOf(m)
 	// The name of the queue replaces the routing key, by which a queue of Trivium may order messages.
-	if t.isTrivium && m.Exchange == kernel.ExchangeDefault &&
+	if t.conn.isTrivium() && m.Exchange == kernel.ExchangeDefault &&
 		exchange != kernel.ExchangeDefault && p.Headers[kernel.HeaderKey] == nil {
 		p.Headers[kernel.HeaderKey] = key
 	}
