@@ -96,6 +96,10 @@ func Open(fsys vfs.FS, dir, want string, join bool) (id Identity, lock io.Closer
 		return id, nil, err
 	}
 
+	if hasUnfinishedRepair(fsys, dir) {
+		return id, nil, errors.Join(fmt.Errorf("%s: %w", dir, errUnfinishedRepair), lock.Close())
+	}
+
 	// The last process may have ended before the replacement of a state file was durable.
 	if err = fsys.SyncDir(dir); err == nil {
 		id, err = LoadIdentity(fsys, dir, want, join)

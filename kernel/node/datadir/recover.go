@@ -31,6 +31,13 @@ const scratchDir = "recover.tmp"
 // Kafka consumers could skip messages, and an interrupted repair may leave no corruption that would lead to another.
 const unfinishedName = "recover.unfinished"
 
+var errUnfinishedRepair = errors.New("a repair was interrupted; repeat `trivium recover --accept-loss` before you start the node")
+
+func hasUnfinishedRepair(fsys vfs.FS, dir string) bool {
+	_, err := fsys.Size(path.Join(dir, unfinishedName))
+	return err == nil
+}
+
 // ErrCorrupt reports that Recover found corruption.
 var ErrCorrupt = errors.New("the data directory is corrupt")
 
@@ -98,9 +105,8 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	}
 
 	err = r.dryRun()
-	unfinished := path.Join(dir, unfinishedName)
-	if _, absent := fsys.Size(unfinished); absent == nil {
-		r.found(unfinished, "an earlier repair was interrupted; its report in lost+TIME lists what it has given up", "")
+	if hasUnfinishedRepair(fsys, dir) {
+		r.found(unfinishedName, "an earlier repair was interrupted; its report in lost+TIME lists what it has given up", "")
 	}
 
 	switch {

@@ -427,6 +427,9 @@ func TestRepeatedRecoveryRecordsAnInterruptedRepair(t *testing.T) {
 	if _, err := datadir.Recover(disk, dir, id.Node, true, time.Now()); err == nil {
 		t.Fatal("the interrupted recovery has succeeded, want an error")
 	}
+	if _, _, err := datadir.Open(vfs.OS(), dir, id.Node, false); err == nil || !strings.Contains(err.Error(), "was interrupted") {
+		t.Fatalf("Open after the interruption = %v, want an error that asks to repeat the repair", err)
+	}
 
 	found, err := datadir.Recover(vfs.OS(), dir, id.Node, true, time.Now())
 	if err != nil || len(found.Findings) != 1 || !strings.Contains(found.Findings[0].What, "was interrupted") {
