@@ -99,6 +99,13 @@ func makeHistory(t *testing.T, g *Replica, first byte, queues, records int, r ke
 	return parts
 }
 
+// finishFlushes writes all records to segments. A flush that ended later would take the space that a test leaves free.
+func finishFlushes(t *testing.T, g *Replica) {
+	_, err := g.Checkpoint(soon(t)) // it only starts the flush
+	must(t, err)
+	waitForFlushes(t, g)
+}
+
 // runTicks runs the periodic work often enough to finish any deletion. Each tick waits for the work of the previous one.
 func runTicks(t *testing.T, g *Replica) {
 	for range 30 {
@@ -127,15 +134,15 @@ func TestShortageDeletesOnlyTheHistoryThatItMust(t *testing.T) {
 			g, volume := openOnSharedVolume(t)
 			kept := makeHistory(t, g, 1, 1, 100, kernel.Retention{Age: kernel.RetainDay.Age})
 			history := makeHistory(t, g, 2, c.queues, records, kernel.RetainDay)
-			_, err := g.Checkpoint(soon(t)) // a running flush would change the free space
-			must(t, err)
+			finishFlushes(t, g)
 
 			volume.leave(c.free)
 			runTicks(t, g)
 
 			deleted := g.partition(history[0]).Log.Start()
 			if allowed := min(c.wantDeleted, tolerance); deleted < c.wantDeleted-allowed || deleted > c.wantDeleted+allowed {
-				t.Errorf("deleted records: got %d, want %d ± %d", deleted, c.wantDeleted, allowed)
+				free, _ := g.Disk()
+				t.Errorf("deleted records: got %d with %d bytes free, want %d ± %d", deleted, free, c.wantDeleted, allowed)
 			}
 			if got := g.Discards().Count(kernel.DiscardDiskSpace); got != uint64(deleted) {
 				t.Errorf("discards for disk space: got %d, want %d", got, deleted)
@@ -170,8 +177,7 @@ func TestShortageDeletesHistoryBehindAnUnsettledRecordOnce(t *testing.T) {
 	join(t, g, id, kernel.ConsumerOptions{}, held).Credit(1)
 	held.wait(t, 1)
 	consume(t, g, id, records-1)
-	_, err := g.Checkpoint(soon(t))
-	must(t, err)
+	finishFlushes(t, g)
 
 	volume.leave(floor)
 	runTicks(t, g)
