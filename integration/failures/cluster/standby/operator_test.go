@@ -168,6 +168,33 @@ func TestAcceptLossLosesNothingIfTheClusterAnswers(t *testing.T) {
 	wantMessages(t, s.standby.Addresses, "jobs", 30)
 }
 
+func TestAcceptLossWaitsForAStandbyThatIsCatchingUp(t *testing.T) {
+	const count, size = 120, 256 << 10
+	s := startSites(t, single)
+	s.link.Rate.Store(32 << 10)
+	fill(t, s.first.Addresses, "jobs", count, size, nil)
+	s.first.ExpectExit()
+
+	s.link.Rate.Store(1 << 20) // it needs 30 s, and carries an append of the largest size in 4 s
+	command := s.beginPromotion("still catching up", "--accept-loss")
+	s.link.Rate.Store(0)
+	<-command.Ended()
+
+	wantText(t, "the output", command.Output(), "The old cluster has handed over")
+	wantMessages(t, s.standby.Addresses, "jobs", count)
+}
+
+func TestAcceptLossDoesNotWaitForLogsThatNeverArrive(t *testing.T) {
+	s := startSites(t, single)
+	s.link.Cut(true)
+	fill(t, s.first.Addresses, "jobs", 1, 10, nil)
+	s.first.ExpectExit()
+
+	out := mustPromote(t, s.standby, "--accept-loss")
+
+	wantText(t, "the output", out, "What the old cluster has confirmed since is lost")
+}
+
 func TestDrillAndLatestNeverSealTheCluster(t *testing.T) {
 	s := startSites(t, single)
 	s.first.ExpectExit()
