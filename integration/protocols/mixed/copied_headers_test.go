@@ -111,7 +111,7 @@ var messageKinds = map[string]messageKind{
 // TestCopiedHeadersInstructNothing lets a worker publish what it has received, in each pair of workerProtocols.
 func TestCopiedHeadersInstructNothing(t *testing.T) {
 	t.Parallel()
-	at := harness.Start(t).Addresses
+	at := harness.StartSTOMP(t).Addresses
 	for kindName, kind := range messageKinds {
 		t.Run(kindName, func(t *testing.T) {
 			t.Parallel()
@@ -216,7 +216,7 @@ func TestRetainFlagIsReportedUnderAnotherName(t *testing.T) {
 
 func TestCopiedRetainFlagIsNotDelivered(t *testing.T) {
 	t.Parallel()
-	at := harness.Start(t).Addresses
+	at := harness.StartSTOMP(t).Addresses
 	for publisher, from := range workerProtocols {
 		for consumer, to := range workerProtocols {
 			if consumer == "kafka" { // it gets a record as it is stored

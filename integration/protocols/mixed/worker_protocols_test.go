@@ -3,6 +3,7 @@ package mixed
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"strings"
 
 	amqp10 "github.com/Azure/go-amqp"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/stomptest"
 )
 
 // workerProtocol is how a worker receives and publishes in one protocol.
@@ -28,6 +30,7 @@ var workerProtocols = map[string]workerProtocol{
 	"amqp10": {receiveAMQP10, republishAMQP10},
 	"mqtt":   {receiveMQTT, republishMQTT},
 	"kafka":  {receiveKafka, republishKafka},
+	"stomp":  {receiveSTOMP, republishSTOMP},
 }
 
 // received is a message in the hands of a worker.
@@ -215,4 +218,40 @@ func republishKafka(r relay, m received) {
 	client := r.at.DialKafka(r.t)
 	defer client.Close()
 	harness.Must(r.t, client.ProduceSync(within(r.t), record).FirstErr())
+}
+
+func connectSTOMP(r relay) *stomptest.Client {
+	conn, err := net.Dial("tcp", r.at.STOMP)
+	harness.Must(r.t, err)
+	r.t.Cleanup(func() { _ = conn.Close() })
+
+	c := stomptest.NewClient(conn)
+	_, err = c.Connect(within(r.t), "login", "guest", "passcode", "guest", "host", "/")
+	harness.Must(r.t, err)
+	return c
+}
+
+func receiveSTOMP(r relay) received {
+	ctx, c := within(r.t), connectSTOMP(r)
+	harness.Must(r.t, c.Call(ctx, "SUBSCRIBE", "", "id", "worker", "destination", "/amq/queue/"+r.queue))
+	f, err := c.Next(ctx)
+	harness.Must(r.t, err)
+	harness.Must(r.t, c.Call(ctx, "UNSUBSCRIBE", "", "id", "worker"))
+
+	m := newReceived(nil)
+	for name, value := range f.Headers {
+		m.set(name, value)
+	}
+	return m
+}
+
+func republishSTOMP(r relay, m received) {
+	headers := []string{"destination", "/topic/" + r.entry}
+	for name, value := range m.headers {
+		// A library sets the first two itself, and the broker refuses a message-id, as RabbitMQ does.
+		if name != "destination" && name != "content-length" && name != "message-id" {
+			headers = append(headers, name, fmt.Sprint(value))
+		}
+	}
+	harness.Must(r.t, connectSTOMP(r).Call(within(r.t), "SEND", "copy", headers...))
 }

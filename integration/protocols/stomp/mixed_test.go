@@ -116,7 +116,7 @@ func TestStoredHeadersCannotForgeAFrameOrAUser(t *testing.T) {
 func TestWorkerThatCopiesAllHeadersNeitherRetainsNorDeduplicates(t *testing.T) {
 	c, name := dial(t, shared), harness.Name("gate")
 	c.subscribe("/topic/" + name + ".*")
-	c.publish("/topic/"+name+".state", "closed", "x-mqtt-retain", "true", "x-deduplication-header", "1")
+	c.publish("/topic/"+name+".state", "closed", "x-mqtt-retain", "true", "x-deduplication-id", "1")
 	state := c.expect("MESSAGE")
 	want(t, "x-original-mqtt-retain", state.Headers["x-original-mqtt-retain"], "true")
 
