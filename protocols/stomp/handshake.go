@@ -44,8 +44,7 @@ func (c *conn) handshake() error {
 
 	c.session = "session-" + rand.Text()
 	c.publisher = c.Client.Publisher(&c.receipts).GiveUpAfter(flow.DiskWait)
-	c.frames.MaxHead = maxHead
-	c.frames.MaxBody = maxBody
+	c.frames.Limits = frameLimits
 
 	c.Out.Send(wire.AppendFrame(nil, "CONNECTED", "",
 		"server", c.cfg.Product,

@@ -20,18 +20,17 @@ import (
 	"github.com/trivium-mq/trivium/protocols/stomp/wire"
 )
 
-// Limits of a client's frames, in bytes.
-const (
-	maxConnectHead = 32 << 10 // fits the largest token
-	maxConnectBody = 4 << 10  // CONNECT needs no body
-	maxHead        = 128 << 10
-	maxBody        = 16 << 20
+var (
+	// connectLimits keep a connection within what listener.Unauthenticated charges for it. The head fits the largest token.
+	connectLimits = wire.Limits{MaxHeaders: 64, MaxHead: 32 << 10, MaxBody: 4 << 10}
+	// frameLimits apply after the login.
+	frameLimits = wire.Limits{MaxHeaders: 1000, MaxHead: 128 << 10, MaxBody: 16 << 20}
 )
 
 var protocol = flow.Protocol{
 	Name:          "stomp",
 	Framing:       flow.Framing{Heartbeat: wire.Heartbeat, Trace: traceOutput},
-	MaxMessage:    maxHead + maxBody + 1,
+	MaxMessage:    frameLimits.MaxHead + frameLimits.MaxBody + 1,
 	HeartbeatTerm: "heart-beat timeout",
 }
 

@@ -73,6 +73,7 @@ func TestBadInputGetsAnErrorAndIsClosed(t *testing.T) {
 	}{
 		"announced body before the login": {false, "CONNECT\ncontent-length:4000000000\n\n", "Frame too large"},
 		"long header before the login":    {false, "CONNECT\na:" + strings.Repeat("x", 1<<20), "Frame too large"},
+		"many headers before the login":   {false, "CONNECT\n" + strings.Repeat("a:\n", 100) + "\n\x00", "Frame too large"},
 		"HTTP request":                    {false, "GET / HTTP/1.1\r\nno colon\r\n\r\n", "Bad frame"},
 		"announced body":                  {true, send + "content-length:99999999999999999999999\n\n", "Frame too large"},
 		"many headers":                    {true, send + strings.Repeat("a:b\n", 2000) + "\n\x00", "Frame too large"},
@@ -154,6 +155,34 @@ func TestPermissionsApply(t *testing.T) {
 		c.expectError("access_refused")
 		c.expectClosed()
 	}
+}
+
+func TestNoDestinationGetsAroundAPermission(t *testing.T) {
+	queue := harness.Name("secret")
+	dial(t, shared).publish(queue, "x")
+	user, login := addUser(t, shared, "^stomp-subscription-", "^stomp-subscription-", `^(stomp-subscription-|amq\.topic)`)
+	shared.API().Must(t, "PUT", "topic-permissions/%2F/"+user, `{"exchange": "amq.topic", "write": "^$", "read": "^public$"}`)
+
+	for _, request := range [][]string{
+		{"SUBSCRIBE", "destination", "/amq/queue/" + queue},
+		{"SUBSCRIBE", "destination", "/amq/queue/" + queue, "x-stream-offset", "first"},
+		{"SUBSCRIBE", "destination", "/reply-queue/" + queue},
+		{"SUBSCRIBE", "destination", "/reply-queue/$share/g/" + queue},
+		{"SUBSCRIBE", "destination", "/topic/#"},
+		{"SUBSCRIBE", "destination", "/exchange/amq.topic/private"},
+		{"SUBSCRIBE", "destination", "/exchange/amq.direct/public"},
+		{"SUBSCRIBE", "destination", "/topic/public", "x-queue-name", queue, "durable", "true", "auto-delete", "false"},
+		{"SUBSCRIBE", "destination", "/topic/public", "x-dead-letter-exchange", "", "x-dead-letter-routing-key", queue},
+		{"SEND", "destination", "/reply-queue/" + queue},
+		{"SEND", "destination", "/topic/public", "reply-to", "/temp-queue/r"},
+	} {
+		c := dial(t, shared, login...)
+		c.send(request[0], "", append(request[1:], "id", "0", "receipt", "r")...)
+
+		want(t, "the answer to "+strings.Join(request, " "), c.expect("ERROR").Headers["message"], "access_refused")
+		c.expectClosed()
+	}
+	awaitReady(t, shared, queue, 1)
 }
 
 func TestRevocationClosesTheConnection(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,9 +18,6 @@ import (
 
 // Heartbeat is what a peer sends when it has no frame to send.
 const Heartbeat = "\n"
-
-// MaxHeaders is the most headers that a client's frame may have.
-const MaxHeaders = 1000
 
 // The errors for bad input wrap one of these. The input cannot be read any further after them.
 var (
@@ -86,7 +84,7 @@ func (f *Frame) Memory() int {
 var unescaper = strings.NewReplacer(`\\`, `\`, `\c`, ":", `\n`, "\n", `\r`, "\r")
 
 // parseHead sets the command and the headers. Its errors quote nothing, because the head may hold a password.
-func (f *Frame) parseHead(head string) error {
+func (f *Frame) parseHead(head string, maxHeaders int) error {
 	command, lines, _ := strings.Cut(head, "\n")
 	f.Command = strings.TrimSuffix(command, "\r")
 	f.Headers = f.Headers[:0]
@@ -102,8 +100,8 @@ func (f *Frame) parseHead(head string) error {
 			return nil
 		case !hasColon:
 			return fmt.Errorf("%w: header %d has no colon", ErrMalformed, len(f.Headers)+1)
-		case len(f.Headers) == MaxHeaders:
-			return fmt.Errorf("%w: it has more than %d headers", ErrTooLarge, MaxHeaders)
+		case len(f.Headers) == maxHeaders:
+			return fmt.Errorf("%w: it has more than %d headers", ErrTooLarge, maxHeaders)
 		case f.Command != "CONNECT" && strings.Contains(line, `\`): // CONNECT has no escapes in any version
 			name = unescaper.Replace(name)
 			value = unescaper.Replace(value)
@@ -209,13 +207,12 @@ func OutputLength(output []byte) int {
 	return head + len("\n\n") + body + len(frameEnd)
 }
 
-// ParseOutput parses the first frame in output, under the rules of OutputLength. A heart-beat has no command. Headers
-// beyond MaxHeaders are left out.
+// ParseOutput parses the first frame in output, under the rules of OutputLength. A heart-beat has no command.
 func ParseOutput(output []byte) Frame {
 	f := Frame{Size: OutputLength(output)}
 	if f.Size > len(Heartbeat) {
 		head := endOfHead(output)
-		_ = f.parseHead(string(output[:head])) // it can fail only for the number of headers
+		_ = f.parseHead(string(output[:head]), math.MaxInt) // output is well-formed
 		f.Body = output[head : f.Size-len(frameEnd)]
 	}
 	return f

@@ -26,13 +26,19 @@ type Memory interface {
 	Free(b []byte)
 }
 
+// Limits bounds the size of a frame.
+type Limits struct {
+	MaxHeaders int
+	MaxHead    int // bytes
+	MaxBody    int // bytes
+}
+
 // Reader splits a stream into frames. Its buffer grows with the bytes received, and not with the size that a frame
 // announces. It is not safe for concurrent use.
 type Reader struct {
-	Source  io.Reader
-	MaxHead int    // bytes
-	MaxBody int    // bytes
-	Memory  Memory // may be nil while the limits keep a frame within KeptBuffer
+	Limits // may be raised between frames
+	Source io.Reader
+	Memory Memory // may be nil while the limits keep a frame within KeptBuffer
 
 	buf        []byte
 	start, end int  // the unread bytes are buf[start:end]
@@ -59,7 +65,7 @@ func (r *Reader) Next() (*Frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.parseHead(string(r.unread()[:head])); err != nil {
+	if err := f.parseHead(string(r.unread()[:head]), r.MaxHeaders); err != nil {
 		return nil, err
 	}
 
@@ -163,9 +169,10 @@ func (r *Reader) fill(limit int) error {
 // grow enlarges the buffer if it is full. Up to KeptBuffer, it also does so for a busy client, to save system calls.
 func (r *Reader) grow(limit int) error {
 	isFull := r.end == len(r.buf)
+	kept := min(KeptBuffer, r.MaxHead+r.MaxBody+1) // no more than the largest frame, for a client that has not logged in
 	switch {
-	case len(r.buf) < KeptBuffer && (isFull || r.filled):
-		larger := make([]byte, min(max(4*len(r.buf), minBuffer), KeptBuffer))
+	case len(r.buf) < kept && (isFull || r.filled):
+		larger := make([]byte, min(max(4*len(r.buf), minBuffer), kept))
 		copy(larger, r.unread())
 		r.buf = larger
 	case isFull:

@@ -36,7 +36,7 @@ func readAll(r *Reader) (frames []*Frame, err error) {
 }
 
 func newReader(source io.Reader) *Reader {
-	return &Reader{Source: source, MaxHead: 128 << 10, MaxBody: 1 << 20, Memory: new(countedMemory)}
+	return &Reader{Source: source, Limits: Limits{MaxHeaders: 1000, MaxHead: 128 << 10, MaxBody: 1 << 20}, Memory: new(countedMemory)}
 }
 
 func TestFramesAreParsed(t *testing.T) {
@@ -95,6 +95,17 @@ func TestMemoryFollowsTheBytesReceived(t *testing.T) {
 	}
 }
 
+func TestBufferDoesNotExceedTheLargestFrame(t *testing.T) {
+	limits := Limits{MaxHeaders: 1, MaxHead: 20_000, MaxBody: 100}
+	r := &Reader{Source: strings.NewReader(strings.Repeat(Heartbeat, 1<<20)), Limits: limits}
+
+	_, _ = readAll(r) // the input has no frame
+
+	if got, want := r.BufferSize(), limits.MaxHead+limits.MaxBody+1; got > want {
+		t.Errorf("after a flood of heart-beats: got a buffer of %d bytes, want at most %d", got, want)
+	}
+}
+
 func TestFirstMessageEndsWithTheHead(t *testing.T) {
 	for received, want := range map[string]bool{
 		"\n\n":                 false,
@@ -119,8 +130,9 @@ func FuzzReader(f *testing.F) {
 		cost.Check(t, len(input), 200, func() { _, _ = readAll(newReader(bytes.NewReader(input))) })
 
 		const limit = 64
-		whole, wholeErr := readAll(&Reader{Source: bytes.NewReader(input), MaxHead: limit, MaxBody: limit})
-		split, splitErr := readAll(&Reader{Source: iotest.OneByteReader(bytes.NewReader(input)), MaxHead: limit, MaxBody: limit})
+		limits := Limits{MaxHeaders: 8, MaxHead: limit, MaxBody: limit}
+		whole, wholeErr := readAll(&Reader{Source: bytes.NewReader(input), Limits: limits})
+		split, splitErr := readAll(&Reader{Source: iotest.OneByteReader(bytes.NewReader(input)), Limits: limits})
 
 		if !reflect.DeepEqual(whole, split) || wholeErr.Error() != splitErr.Error() {
 			t.Fatalf("byte by byte: got %v and %v, want %v and %v", split, splitErr, whole, wholeErr)
