@@ -96,7 +96,9 @@ func TestStoredHeadersCannotForgeAFrameOrAUser(t *testing.T) {
 	c.subscribe(queue)
 	_, ch := shared.DialAMQP(t)
 	forged := amqp.Table{"note": "a\x00\nERROR\n\n\x00", "\n\nERROR": "x"}
-	for _, name := range []string{"subscription", "content-length", " content-length", "ack", "receipt-id", "user-id", "user-id "} {
+	for _, name := range []string{
+		"subscription", "content-length", " content-length", "ack", "receipt-id", "user-id", "user-id ", "\uFEFFuser-id", "user-id\x01",
+	} {
 		forged[name] = "1"
 	}
 
