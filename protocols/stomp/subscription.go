@@ -37,7 +37,7 @@ type subscription struct {
 
 	// These are guarded by the lock of the Outbox. Only the reader changes taken, so it may read that without the lock.
 	window    flow.Window
-	stopped   bool       // nothing more is delivered
+	stopped   bool       // by UNSUBSCRIBE or the deletion of the queue; nothing more is delivered
 	unsettled []delivery // ordered by number; see take
 	open      int        // entries of unsettled that no ack has taken
 	taken     int        // deliveries that an ack has taken, and whose outcome the kernel does not have yet
@@ -158,12 +158,12 @@ func (s *subscription) appendMessage(b []byte, d *kernel.Delivery, number uint64
 // Ended implements kernel.Receiver. As in RabbitMQ, the connection stays open if the queue was deleted. Any other reason,
 // such as a consumer timeout or a revoked permission, closes it, so that the client's library notices.
 func (s *subscription) Ended(reason error) {
-	s.stop()
 	if code := kernel.CodeOf(reason); code != kernel.CodeNotFound && code != kernel.CodeDropped {
-		s.conn.Force(reason)
+		s.conn.Force(reason) // without stop, which would let a failed commit pass for that of a deleted queue
 		return
 	}
 
+	s.stop()
 	id := s.tag[len(idTag):]
 	cancelled := badRequest("Server cancelled subscription", "The queue of subscription %q was deleted.\n", id)
 	s.conn.Out.Send(cancelled.encode("subscription", id))
