@@ -21,7 +21,7 @@ import (
 // The manifest of a backup: docs/internals/formats/backup.md. It is written last.
 const (
 	manifestName   = "backup.json"
-	manifestFormat = 7
+	manifestFormat = 8
 	maxManifest    = 256 << 20
 	maxBackupFiles = 1 << 20
 )

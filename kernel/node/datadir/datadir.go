@@ -71,7 +71,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 11
+const nodeFileFormat = 12
 
 const (
 	NodeFileName = "node.json"

@@ -135,6 +135,18 @@ func TestFirstStartInterrupted(t *testing.T) {
 	}
 }
 
+// TestRefusesDirectoryWithoutPasswordHistory checks the last format in which the catalog did not remember the
+// administrator's passwords. A start on such a directory would apply an outdated configured password.
+func TestRefusesDirectoryWithoutPasswordHistory(t *testing.T) {
+	dir := t.TempDir()
+	file := fmt.Sprintf(`{"format":11,"cluster_version":%d,"node":"1","used":true}`, version.V1)
+	brokertest.Must(t, os.WriteFile(filepath.Join(dir, datadir.NodeFileName), []byte(file), 0o600))
+
+	if _, _, err := datadir.Open(vfs.OS(), dir, "", false); !errors.Is(err, version.ErrDevelopment) {
+		t.Errorf("opening a directory of format 11: got %v, want %v", err, version.ErrDevelopment)
+	}
+}
+
 func TestRefusesOlderDirectory(t *testing.T) {
 	dir := t.TempDir()
 	brokertest.Must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{
