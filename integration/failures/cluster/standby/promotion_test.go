@@ -83,7 +83,18 @@ func TestPromotionKeepsAChangedAdministratorPassword(t *testing.T) {
 
 	switchTo(t, standby, first)
 
-	standby.API().As(harness.ClusterUser, "changed").Must(t, "GET", "whoami", nil)
+	wantOnly := func(password, other string) {
+		t.Helper()
+		standby.API().As(harness.ClusterUser, password).Must(t, "GET", "whoami", nil)
+		standby.API().As(harness.ClusterUser, other).Expect(t, http.StatusUnauthorized, "GET", "whoami", nil)
+	}
+	wantOnly("changed", harness.ClusterPassword)
+
+	// The promoted node has no peers, and its configuration still has the first password.
+	standby.Kill()
+	harness.Must(t, standby.Run())
+	wantOnly("changed", harness.ClusterPassword)
+	wait.Contains(t, "the log of the promoted node", "did not apply admin.password", standby.Output)
 }
 
 func TestStandbyServesNoClientsAndCountsForNothing(t *testing.T) {
