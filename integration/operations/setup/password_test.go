@@ -108,6 +108,30 @@ func TestOnlyANewPasswordRestoresTheAdministrator(t *testing.T) {
 	n.wantValid("third", "second")
 }
 
+func TestDefinitionsFileDoesNotBringBackAnEarlierPassword(t *testing.T) {
+	n := startWithPassword(t, "first")
+	file := filepath.Join(t.TempDir(), "definitions.json")
+	n.AddArgs("--definitions-file", file)
+	restartWithFile := func(text, password string) {
+		harness.Must(t, os.WriteFile(file, []byte(text), 0o600))
+		n.restartWith(password)
+	}
+
+	export := n.as("first", "definitions export")
+	n.as("first", "user password admin current")
+	restartWithFile(export, "current")
+	n.wantValid("current", "first")
+	if got := n.AllOutput(); !strings.Contains(got, "the file has an earlier password") {
+		t.Errorf("log after a start with an old export: got %q, want a warning of the earlier password", got)
+	}
+
+	const withNewPassword = "users: [{name: admin, password: imported, tags: [administrator]}]"
+	restartWithFile(withNewPassword, "current")
+	n.wantValid("imported", "current")
+	restartWithFile(withNewPassword, "reset")
+	n.wantValid("reset", "imported")
+}
+
 func TestFullPasswordHistoryKeepsTheFirstAndTheLatest(t *testing.T) {
 	n := startWithPassword(t, "p0")
 	for i := range 33 {

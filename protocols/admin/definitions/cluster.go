@@ -12,4 +12,7 @@ type Cluster struct {
 	Shovels *shovel.Service
 	// CheckGroupConfig validates a config of a Kafka group, which only that adapter knows.
 	CheckGroupConfig func(kernel.ConfigChange) error
+	// AtStart says that the file is part of a node's configuration, in which a password of the administrator takes
+	// effect only once.
+	AtStart bool
 }
