@@ -40,6 +40,9 @@ func TestSample(t *testing.T) {
 	if os.Remove("../out/edit-NAME") == nil {
 		os.WriteFile("../edited", nil, 0o644)
 	}
+	if os.Remove("../out/document-NAME") == nil {
+		os.WriteFile("../docs/guide.md", []byte("edited"), 0o644)
+	}
 	if os.Remove("../out/interrupt-NAME") == nil {
 		syscall.Kill(0, syscall.SIGINT)
 		time.Sleep(time.Hour)
@@ -199,4 +202,13 @@ func TestPassIsNotKeptIfTheSourcesChangeDuringTheRun(t *testing.T) {
 	}
 
 	s.check(attempt{name: "a run on the earlier sources", wantRan: "second reader third"})
+}
+
+func TestPassIsNotKeptIfItsDocumentsChangeDuringTheRun(t *testing.T) {
+	s := newSample(t)
+	s.write("out/document-reader", "")
+	s.check(attempt{name: "a run during which a document changes", wantRan: everything})
+
+	s.check(attempt{name: "the next run", wantRan: "reader"})
+	s.check(attempt{name: "a run after that"})
 }

@@ -9,6 +9,9 @@ import (
 // Makefile adds the flag -exec to each `go test`.
 const suiteVariable = "LONG_SUITE_RUN"
 
+// unknownDocuments takes the place of the documents' hash in a result that holds for no version of them.
+const unknownDocuments = "unknown"
+
 // suiteRun describes one run of a suite, to the runner and to the processes that run its packages.
 type suiteRun struct {
 	Subject  subject
@@ -34,7 +37,7 @@ func (run *suiteRun) validPass(s subject) (r result, ok bool, err error) {
 }
 
 // record stores the result of the suite or of one of its packages, and returns it. If the files that the tests depend on
-// have changed since the start of the suite, it is unknown which of them were tested. A pass is then not stored.
+// have changed since the start of the suite, it is unknown which of them were tested, and no later run trusts the pass.
 func (run *suiteRun) record(s subject, o outcome, began time.Time, readsDocuments bool) (result, error) {
 	r := result{
 		subject:  s,
@@ -52,10 +55,15 @@ func (run *suiteRun) record(s subject, o outcome, began time.Time, readsDocument
 		return r, err
 	}
 
-	changed := now.Sources != s.Sources || (readsDocuments && now.Documents != r.Documents)
-	if o == passed && changed {
-		fmt.Println("The checkout has changed while the tests ran, so they will run again next time.")
+	if o == passed && now.Sources != s.Sources {
+		fmt.Println("The sources have changed while the tests ran, so the tests will run again next time.")
 		return r, nil
+	}
+
+	// This result is stored, because the suite learns only from its packages' results that it depends on the documents.
+	if o == passed && readsDocuments && now.Documents != r.Documents {
+		fmt.Println("The documents have changed while the tests ran, so the tests will run again next time.")
+		r.Documents = unknownDocuments
 	}
 	return r, appendResult(run.Results, r)
 }
