@@ -41,7 +41,8 @@ const bulkRecords = 20
 // TestDisks injects each disk and clock fault once, and resets connections.
 func TestDisks(t *testing.T) {
 	clustertest.RequireNemeses(t)
-	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, ClockSteps: true, LoseUnsynced: true, Args: smallFlushes}, 3)
+	config := harness.ClusterConfig{Nodes: 3, Faults: true, ClockSteps: true, LoseUnsynced: true, Args: smallFlushes}
+	a := clustertest.NewLoadedCluster(t, config, 3)
 	for _, n := range slices.Concat(clustertest.DiskFaults, clustertest.UnnoticedFaults) {
 		a.Inject(n)
 	}

@@ -150,11 +150,11 @@ func (c *client) bodies(count int) (list []string) {
 }
 
 // expectError expects an ERROR frame with the given header message.
-func (c *client) expectError(message string) *stomptest.Frame {
+func (c *client) expectError(message string) stomptest.Frame {
 	c.t.Helper()
 	f := c.expect("ERROR")
 	want(c.t, "the message of "+f.Error(), f.Headers["message"], message)
-	return f
+	return *f
 }
 
 func (c *client) expectClosed() {
