@@ -25,10 +25,13 @@ func (c *conn) limitInput() {
 }
 
 // inputException converts the limit errors of flow.Gate and flow.Bodies to exceptions. It returns other errors
-// unchanged.
+// unchanged. If an alarm ends the connection, it first requeues the connection's deliveries.
 func (c *conn) inputException(err error) error {
 	switch {
 	case errors.Is(err, flow.ErrAcksBlocked):
+		for _, ch := range c.channels {
+			ch.putBack()
+		}
 		return exceptionf(wire.ResourceError, "the node is low on %s and %v (limit %d bytes, amqp.blocked_buffer)",
 			c.gate.Alarms().Resources(), err, c.gate.Limit)
 	case errors.Is(err, flow.ErrIncompleteLimit):

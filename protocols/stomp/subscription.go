@@ -66,6 +66,26 @@ func (s *subscription) isStopped() bool {
 	return s.stopped
 }
 
+// putBack stops the subscription, and requeues its deliveries without counting them as failed. Otherwise a worker that an
+// alarm disconnects again and again would take its messages to the delivery limit.
+func (s *subscription) putBack() {
+	s.consumer.Drain()
+	s.stop()
+
+	var requeued settlement
+	s.conn.Out.Lock()
+	for _, d := range s.unsettled {
+		if !d.taken {
+			requeued.add(kernel.Ack{Outcome: kernel.PutBack, Partition: d.partition, First: d.offset, Last: d.offset})
+		}
+	}
+	s.conn.Out.Unlock()
+
+	for _, ack := range requeued.acks {
+		s.consumer.SettleAck(ack)
+	}
+}
+
 // leaveIfDone leaves the share group after UNSUBSCRIBE, unless a held commit has yet to apply its acks.
 func (s *subscription) leaveIfDone() {
 	if s.unsubscribed && s.taken == 0 {
