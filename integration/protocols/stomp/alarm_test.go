@@ -45,7 +45,7 @@ func TestWorkerThatAnAlarmDisconnectsDoesNotFailItsJob(t *testing.T) {
 		worker.subscribe("/amq/queue/jobs", "ack", "client-individual")
 		want(t, "failed deliveries over STOMP", worker.expect("MESSAGE").Headers["x-delivery-count"], "")
 		worker.write(strings.Repeat(stomptest.Encode("SEND", result, "destination", "/amq/queue/results"), 10))
-		worker.expect("ERROR")
+		_ = worker.expect("ERROR")
 	}
 
 	awaitReady(t, b.Addresses, "jobs", 1)
