@@ -296,6 +296,22 @@ func (n *node3) FullyReplicated(context.Context, uint32) (ids []string) {
 	return ids
 }
 
+// Progress implements ProgressSource. Without it, a follower that falls behind and is sent a checkpoint would delay the
+// leader's compactions for a minute.
+func (n *node3) Progress(_ uint32, raftID string) (raftgroup.Progress, bool) {
+	if !n.mu.TryLock() { // the method must not block, and is called again in a second
+		return raftgroup.Progress{}, false
+	}
+	defer n.mu.Unlock()
+
+	for i, g := range n.c.nodes {
+		if g != nil && n.c.peers[i].ID == raftID {
+			return raftgroup.Progress{Applied: g.Raft().DispatchedIndex(), Complete: g.FullyReplicated()}, true
+		}
+	}
+	return raftgroup.Progress{}, false
+}
+
 type answer struct {
 	io.Reader
 	io.Closer
