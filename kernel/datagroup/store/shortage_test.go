@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 func TestHistoryLevel(t *testing.T) {
@@ -14,6 +15,29 @@ func TestHistoryLevel(t *testing.T) {
 	for size, want := range map[int64]int64{1 << 30: 2 * low, 10 << 30: 1 << 30, 20 << 30: 2 << 30, 1 << 40: 2 << 30} {
 		if got := (Volume{Size: size, Floor: low}).historyLevel(); got != want {
 			t.Errorf("level of a volume of %d MiB: got %d MiB, want %d MiB", size>>20, got>>20, want>>20)
+		}
+	}
+}
+
+func TestLogUsesSmallFilesLongBeforeTheAlarm(t *testing.T) {
+	const mib, gib = 1 << 20, 1 << 30
+	for _, c := range []struct {
+		size int64
+		free int64
+		want wal.Space
+	}{
+		{size: 250 * gib, free: 2 * gib, want: wal.SpaceAmple},
+		{size: 250 * gib, free: 2*gib - 1, want: wal.SpaceLow},
+		{size: gib, free: 384 * mib, want: wal.SpaceAmple},
+		{size: gib, free: 383 * mib, want: wal.SpaceLow},
+		{size: gib, free: 95 * mib, want: wal.SpaceScarce},
+		{size: gib, free: 23 * mib, want: wal.SpaceLow},
+	} {
+		d := disk{size: c.size, floor: defaultDiskFloor}
+		d.freeBytes.Store(c.free)
+
+		if got := d.logSpace(); got != c.want {
+			t.Errorf("the log's space with %d of %d bytes free: got %v, want %v", c.free, c.size, got, c.want)
 		}
 	}
 }
