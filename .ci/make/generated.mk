@@ -1,9 +1,9 @@
 ##@ Formats
 
 .PHONY: generate
-generate: ## regenerate the OpenAPI file from the declarations, and the protobuf and gRPC code from the .proto files
-	$(GO) run ./protocols/admin/api/openapi
+generate: ## regenerate the protobuf and gRPC code from the .proto files, and then the OpenAPI file from the declarations
 	$(BUF) generate --template .ci/tools/buf.gen.yaml
+	$(GO) run ./protocols/admin/api/openapi
 
 .PHONY: formats test-rollback
 formats: build ## rewrite the fixtures, golden files and protobuf baseline of an unreleased cluster version; needs `make clients`
