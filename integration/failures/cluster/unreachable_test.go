@@ -72,10 +72,7 @@ func queueExists(t *testing.T, n *harness.Node, name string) bool {
 // Every kind of publish to the exclusive queue of a failed node is confirmed once its process has
 // ended, and reaches its other queues once.
 func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
-	for name, fail := range map[string]func(*harness.Node) error{
-		"kill":  func(n *harness.Node) error { n.Kill(); return nil },
-		"pause": (*harness.Node).Pause,
-	} {
+	for name, isKilled := range map[string]bool{"kill": true, "pause": false} {
 		t.Run(name, func(t *testing.T) {
 			a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
 			from, failing := a.Cluster.Nodes[0], a.Cluster.Nodes[2]
@@ -113,21 +110,37 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 				last.expect("x")
 			}
 
-			harness.Must(t, fail(failing))
+			stored := func() int {
+				q, err := c.Channel.QueueDeclarePassive("orders", true, false, false, false, nil)
+				harness.Must(t, err)
+				return q.Messages
+			}
+			wait.Equal(t, "the messages in the durable queue", len(publishers), stored)
+
+			// The queues of a killed node are deleted within milliseconds, possibly before the next publish is routed.
+			// So the node is paused until one publish waits for it.
+			early := clustertest.OpenAMQP(t, from, true)
+			harness.Must(t, failing.Pause())
+			waiting, err := early.Channel.PublishWithDeferredConfirm("amq.topic", "amqp", false, false, amqp.Publishing{})
+			harness.Must(t, err)
+			wait.Equal(t, "the messages in the durable queue", len(publishers)+1, stored)
+			if isKilled {
+				failing.Kill()
+			}
+
 			for _, p := range slices.Backward(publishers) { // the broker's own publishes do not block this loop
 				p.publish()
 			}
 			if queueExists(t, from, last.queue) {
 				t.Error("a publish was confirmed while its exclusive queue still existed")
 			}
+			if !waiting.Wait() {
+				t.Error("the publish that waited for the node got a nack, want an ack")
+			}
 			wait.Above(wait.Within(t, clustertest.RecoveryTimeout), "a dropped message is counted", 0, func() int {
 				return from.Discards(t)["node_unreachable"]
 			})
-			wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the durable queue has every message once", func() bool {
-				q, err := c.Channel.QueueDeclarePassive("orders", true, false, false, false, nil)
-				harness.Must(t, err)
-				return q.Messages == 2*len(publishers)
-			})
+			wait.Equal(wait.Within(t, clustertest.RecoveryTimeout), "the messages in the durable queue", 2*len(publishers)+1, stored)
 		})
 	}
 }

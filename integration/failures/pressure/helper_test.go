@@ -46,7 +46,10 @@ type producer struct {
 func newProducer(t *testing.T, at harness.Addresses) *producer {
 	t.Helper()
 	conn, ch := at.DialAMQP(t)
-	p := &producer{ch: ch, blocked: conn.NotifyBlocked(make(chan amqp.Blocking, 10))}
+
+	// Most tests never read the notifications. If their channel is full, the client stops reading the connection, and
+	// panics if that is closed meanwhile.
+	p := &producer{ch: ch, blocked: conn.NotifyBlocked(make(chan amqp.Blocking, 10_000))}
 	harness.Must(t, ch.Confirm(false))
 	return p
 }

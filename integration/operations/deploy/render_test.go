@@ -143,7 +143,7 @@ func render(t *testing.T, values string) *release {
 	t.Helper()
 	r := &release{t: t, manifests: map[string]manifest{}}
 	authority := harness.NewAuthority(t)
-	cert, key := authority.Server("server")
+	cert, key := authority.Server("server", "*.example.com")
 	r.addSecret("server", map[string]string{"tls.crt": read(t, cert), "tls.key": read(t, key)})
 	r.addSecret("own", map[string]string{
 		"username":         "prometheus",

@@ -502,16 +502,22 @@ func TestListTransactionsFiltersByStateAndPattern(t *testing.T) {
 	open, topic := startProducer(t, shared)
 	must(t, open.add(topic))
 	must(t, newProducer(t, shared, topic+"-idle").init(600_000))
-	list := func(pattern string) *kmsg.ListTransactionsResponse {
-		return open.request(&kmsg.ListTransactionsRequest{
-			Version:                2,
+	client := shared.DialKafka(t) // only the coordinator lists a transaction, so the client asks every broker
+	list := func(pattern string) (*kmsg.ListTransactionsResponse, error) {
+		req := &kmsg.ListTransactionsRequest{
 			StateFilters:           []string{"Ongoing", "Misspelled"},
 			DurationFilterMillis:   -1,
 			TransactionalIDPattern: &pattern,
-		}).(*kmsg.ListTransactionsResponse)
+		}
+		resp, err := req.RequestWith(limited(t), client)
+		if err != nil {
+			return nil, err
+		}
+		return resp, kerr.ErrorForCode(resp.ErrorCode)
 	}
 
-	got := list(topic + "(-idle)?")
+	got, err := list(topic + "(-idle)?")
+	must(t, err)
 
 	if len(got.TransactionStates) != 1 || got.TransactionStates[0].TransactionalID != topic {
 		t.Errorf("transactions: got %+v, want only %s", got.TransactionStates, topic)
@@ -519,7 +525,8 @@ func TestListTransactionsFiltersByStateAndPattern(t *testing.T) {
 	if want := []string{"Misspelled"}; !slices.Equal(got.UnknownStateFilters, want) {
 		t.Errorf("unknown states: got %q, want %q", got.UnknownStateFilters, want)
 	}
-	wantError(t, "an invalid pattern", kerr.ErrorForCode(list("(").ErrorCode), kerr.InvalidRegularExpression)
+	_, err = list("(")
+	wantError(t, "an invalid pattern", err, kerr.InvalidRegularExpression)
 	must(t, open.end(false))
 }
 

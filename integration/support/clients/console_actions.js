@@ -7,11 +7,11 @@ const { api, eventually, logIn, origin, run, screenshot } = require("./console_s
 
 const [amqpAddr, , kafkaAddr] = process.argv.slice(3);
 
-/** Opens a page, waits for an element of its content, and then for exactly the given buttons and tabs. */
+/** Opens a page, waits for an element of its content, and then for exactly the given enabled buttons and tabs. */
 async function expectActions(page, route, want) {
   await page.goto(`${origin}/#/${route}`);
   await page.locator("main :is(.stats, tbody)").first().waitFor();
-  const offered = page.locator("main :is(.page-header, td) button, main .nav-link:is([href*=messages], [href*=search])");
+  const offered = page.locator("main :is(.page-header, td) button:enabled, main .nav-link:is([href*=messages], [href*=search])");
   await eventually(`actions of ${route}`, () => offered.evaluateAll((list) => list.map((e) => e.title || e.textContent.trim())), want);
   await screenshot(page, "actions-" + route.replace(/\W+/g, "-"));
 }
@@ -47,6 +47,7 @@ async function queueActions(page) {
   await Promise.all([page.waitForResponse("**/orders/redrive"), page.goto(`${origin}/#/queues/%2F/orders`)]);
   await expectActions(page, "queues/%2F/orders", ["Publish", "Pause", "Move", "Purge", "Free space", "Delete", ...tabs, "Rewind orders"]);
   await expectActions(page, "queues/%2F/empty", ["Publish", "Pause", "Delete", ...tabs]);
+  await page.getByText("No history to rewind to").waitFor();
   await expectActions(page, "queues/%2F/private", ["Publish"]);
   await expectActions(page, "queues/%2F/stream", ["Publish", "Delete", ...tabs]);
   await expectActions(page, "queues?search=r", ["Create queue", "Purge orders", "Delete orders", "Purge parked", "Delete parked", "Delete stream"]);

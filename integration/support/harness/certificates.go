@@ -88,20 +88,20 @@ func (a *Authority) issue(file string, template *x509.Certificate) (cert, key st
 	return a.write(file+".pem", "CERTIFICATE", public.Raw), a.write(file+".key", "PRIVATE KEY", der)
 }
 
-// Server writes a certificate for localhost and 127.0.0.1 with the given common name,
+// Server writes a certificate for localhost, 127.0.0.1 and any further hosts with the given common name,
 // replacing the previous one.
-func (a *Authority) Server(name string) (cert, key string) {
+func (a *Authority) Server(name string, hosts ...string) (cert, key string) {
 	a.t.Helper()
-	return a.ServerUntil(name, time.Now().Add(validity))
+	return a.ServerUntil(name, time.Now().Add(validity), hosts...)
 }
 
 // ServerUntil writes a server certificate, as Server does, that expires at the given time.
-func (a *Authority) ServerUntil(name string, expires time.Time) (cert, key string) {
+func (a *Authority) ServerUntil(name string, expires time.Time, hosts ...string) (cert, key string) {
 	a.t.Helper()
 	return a.issue("server", &x509.Certificate{
 		NotAfter:    expires,
 		Subject:     pkix.Name{CommonName: name},
-		DNSNames:    []string{"localhost"},
+		DNSNames:    append([]string{"localhost"}, hosts...),
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})

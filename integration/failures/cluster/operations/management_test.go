@@ -160,11 +160,14 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		}
 	}
 
-	last.Kill()
+	// The exclusive queues of a killed node are deleted within milliseconds, whereas those of a silent node stay for a while.
+	harness.Must(t, last.Pause())
 	queues = clustertest.Listed[[]listedQueue](t, first, "/api/queues")
 	if q := queues[len(queues)-1]; q.Name != "private" || q.State != "down" || q.Leader != "" || q.Messages != nil {
-		t.Errorf("the dead node's exclusive queue: got %+v, want it down, without a leader and counts", q)
+		t.Errorf("the silent node's exclusive queue: got %+v, want it down, without a leader and counts", q)
 	}
+
+	last.Kill()
 	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the other queues to run again", func() bool {
 		if o := clustertest.Listed[listedOverview](t, first, "/api/overview"); o.Stats.Publish != 3 || o.Depth.Messages != 3 {
 			t.Fatalf("overview during the failover: got %+v, want 3 publishes and 3 messages", o)
