@@ -29,7 +29,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
         with:
-          go-version-file: go.mod
+          go-version: "1.26" # go.mod names the oldest version that compiles, which may lack security fixes
+          check-latest: true
           cache: false
       # `make release-tools` gets GoReleaser and Syft through micromamba.
       - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
