@@ -18,6 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // The user IDs of an unprivileged standby, and of another user in its group.
@@ -306,9 +308,15 @@ func TestLiftedClusterSurvivesTheReturnOfItsStandby(t *testing.T) {
 		t.Errorf("standby after the lift = %+v, want none", standby)
 	}
 
+	// A starting node has no catalog yet, and asks every peer in its peer cache for a fence. The cache follows the
+	// catalog within a moment, so a node that is killed earlier is like one that was down during the removal.
+	wait.For(s.patient, "the peer cache without the standby", func() bool {
+		return !cluster.HasOnlyStandby(vfs.OS(), s.first.Dir)
+	})
+
 	harness.Must(t, s.standby.Run())
 	s.first.Kill()
-	harness.Must(t, s.first.Run()) // a start asks every known peer for a fence
+	harness.Must(t, s.first.Run())
 	wantMessages(t, s.first.Addresses, "jobs", 30)
 }
 
