@@ -36,6 +36,12 @@ func (r *run) proxyWithTraffic(s *step) *httptest.Server {
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		// A server closes the body of a request when the response begins. The proxy's transport may not have made its last
+		// read of that body by then. It would get an error, close its connection to the node, and cut off the response.
+		if err := http.NewResponseController(w).EnableFullDuplex(); err != nil {
+			r.t.Errorf("failed to keep the body of a request open: %v", err)
+		}
+
 		if req.Method != http.MethodGet && !strings.Contains(req.URL.Path, "definitions-diff") {
 			stop := r.startTraffic(s.traffic)
 			defer stop()
