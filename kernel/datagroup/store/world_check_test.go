@@ -140,7 +140,7 @@ func (n *worldReplica) stuck() string {
 		return "the replica is lagging"
 	case !n.g.FullyReplicated():
 		return "the replica lacks segments"
-	case n.w.disks != nil && n.g.snapshots.Queued() > 0:
+	case n.g.snapshots.Queued() > 0: // a flush joins batches, so replicas store the same bytes only after it
 		return "a flush or a merge is pending"
 	case n.g.snapshots.Splitting():
 		return "the replica has not written the files of a split"
