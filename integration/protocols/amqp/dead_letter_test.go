@@ -121,3 +121,35 @@ func TestDeadLetterKeys(t *testing.T) {
 		t.Errorf("%d messages went by their old keys", n)
 	}
 }
+
+// A store that is over its budget for uncommitted messages refuses the rest of a batch of dead letters. Those must
+// follow as soon as there is room, and not one for each tick of the store.
+func TestDeadLettersDoNotWaitForTicksWhenTheStoreIsBusy(t *testing.T) {
+	ownOnly(t)
+	t.Parallel()
+	const messages = 200
+	b := harness.Start(t, "--memory-in-flight", "1")
+	_, ch := b.DialAMQP(t)
+	must(t, ch.Confirm(false))
+
+	harness.Declare(t, ch, "dead")
+	arguments := amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
+	_, err := ch.QueueDeclare("jobs", true, false, false, false, arguments)
+	must(t, err)
+
+	var last amqp091.Delivery
+	for range messages {
+		harness.PublishConfirmed(t, ch, "", "jobs", amqp091.Publishing{DeliveryMode: amqp091.Persistent})
+	}
+	for range messages {
+		var found bool
+		last, found, err = ch.Get("jobs", false)
+		if err != nil || !found {
+			t.Fatalf("basic.get: got found %v and error %v, want a message", found, err)
+		}
+	}
+
+	must(t, last.Nack(true, false))
+
+	wait.Equal(t, "dead letters", messages, func() int { return count(t, ch, "dead") })
+}

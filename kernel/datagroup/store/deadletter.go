@@ -275,7 +275,12 @@ func (s *shard) finishDeadLetters(sg *shareGroup, b *DeadLetterBatch, term uint6
 	}
 	if len(again) > 0 {
 		sg.deadLetters = append(again, sg.deadLetters...)
-		if b.Last || len(sg.deadLetterWaiters) == 0 { // otherwise FlushDeadLetters waits, so retry at once
+
+		// A busy target takes the first letters of a batch and refuses the others, which can follow at once. Only a
+		// failure of the oldest letter waits for the next tick, unless FlushDeadLetters needs its last attempt.
+		isOldestKept := b.keep[0]
+		needsLastAttempt := !b.Last && len(sg.deadLetterWaiters) > 0
+		if isOldestKept && !needsLastAttempt {
 			s.postpone(sg)
 		}
 	}
