@@ -36,18 +36,19 @@ func (r *renderer) block(name string) string {
 	}
 
 	content, ok := map[string]func() string{
-		"machine":      r.machine,
-		"wins":         r.wins,
-		"stack":        r.stack,
-		fastDevices:    r.fastDevices,
-		"memory":       r.memory,
-		"http":         r.http,
-		"errors":       r.errorCounts,
-		"replay":       r.replay,
-		"nodes":        r.nodes,
-		"readme-stack": r.readmeStack,
-		"readme-rates": r.readmeRates,
-		"readme-waits": r.readmeWaits,
+		"machine":        r.machine,
+		"wins":           r.wins,
+		"stack":          r.stack,
+		fastDevices:      r.fastDevices,
+		"memory":         r.memory,
+		"http":           r.http,
+		"errors":         r.errorCounts,
+		"replay":         r.replay,
+		"nodes":          r.nodes,
+		"readme-machine": r.readmeMachine,
+		"readme-stack":   r.readmeStack,
+		"readme-rates":   r.readmeRates,
+		"readme-waits":   r.readmeWaits,
 	}[name]
 	if !ok {
 		r.fail("there is no block %s", name)

@@ -14,6 +14,14 @@ func (r *renderer) readmeRemark(parts ...string) string {
 	return "*Some of these figures are from an earlier build or an incomplete measurement. The benchmarks page says which.*\n"
 }
 
+// readmeMachine names the machine of the README's first table. If the tables are from different machines, some of them
+// get a remark.
+func (r *renderer) readmeMachine() string {
+	return fmt.Sprintf("These figures are from a machine with %s.\n"+
+		"The brokers shared it with their clients. [The method](docs/reference/benchmarks.md#method) names their versions.\n",
+		describeMachine(r.part("stack").Machine))
+}
+
 func (r *renderer) readmeStack() string {
 	percent := func(rate string, figure results.Figure) float64 {
 		return 100 * r.median("stack", rate, results.Trivium, figure) / r.median("stack", rate, peerStack, figure)
