@@ -83,7 +83,10 @@ func (n *worldReplica) install(r io.Reader) error {
 // pull runs one step of the segment fetcher, and then does what transferIfStuck does.
 func (n *worldReplica) pull() {
 	_ = n.g.fetcher.Step(context.Background()) // retried by a later call
-	if n.left == nil && n.w.disks == nil && !n.g.FullyReplicated() && !n.g.fetcher.Recoverable() {
+
+	// A replica that has abandoned a merge is not fully replicated either, although it has every segment.
+	lacksSegments := !n.g.fsm.Log().Complete() || len(n.g.fetcher.Damage()) > 0
+	if n.left == nil && n.w.disks == nil && lacksSegments && !n.g.fetcher.Recoverable() {
 		// it would skip a merge, or split without them
 		n.w.failf("data group %d, node %d: segments count as lost, but no history loses any: %v",
 			n.data.id, n.i, n.g.fsm.Log().Missing())
