@@ -160,9 +160,7 @@ func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 	if r, _ := f.waiting.get(offset); r.due != 0 || r.withheld { // the delivery continues, so nothing is retried
 		w.endWait(offset, r)
 	}
-	for f.ranking() && f.next <= offset {
-		w.Rank(0)
-	}
+	w.rankUnknown(offset)
 
 	if offset >= f.next {
 		w.passOver(offset)

@@ -28,6 +28,12 @@ func newPriorityQueue(t testing.TB, p Policy, levels ...int) *priorityQueue {
 
 // failOver starts a new term from a snapshot of the replicated state.
 func (q *priorityQueue) failOver() {
+	q.leadUnranked()
+	q.publish()
+}
+
+// leadUnranked is failOver without the ranking of the records.
+func (q *priorityQueue) leadUnranked() {
 	w, _, err := Decode(q.w.AppendTo(nil))
 	if err != nil {
 		q.t.Fatal(err)
@@ -35,7 +41,6 @@ func (q *priorityQueue) failOver() {
 	q.term++
 	q.g, q.w = NewGroup(q.policy), w
 	q.g.Lead(0, w, q.term, int64(len(q.levels)))
-	q.publish()
 }
 
 func (q *priorityQueue) publish(levels ...int) {
@@ -127,6 +132,23 @@ func TestRedeliveredFlagIsExactPerLevel(t *testing.T) {
 	q.want(join(t, q.g, Options{}, 0), 3, "3 5 1 ")
 	q.failOver()
 	q.want(join(t, q.g, Options{}, 0), 9, "3r 5r 1r 2 0 4 ")
+}
+
+// A consumer can claim a record while the new leader cannot read the earlier ones, and so does not know their levels.
+func TestRecordsOfUnknownLevelStayRedelivered(t *testing.T) {
+	q := newPriorityQueue(t, Policy{Levels: 3, ReadAhead: 64}, 0, 1, 2)
+	q.want(join(t, q.g, Options{}, 0), 2, "2 1 ")
+
+	q.leadUnranked()
+	q.w.Prioritize(3)
+	id := join(t, q.g, Options{}, 0)
+	if !q.g.Reclaim(id, 0, 2) {
+		t.Fatal("Reclaim(2) = false, want true")
+	}
+	q.want(id, 9, "0r 1r ")
+
+	q.failOver()
+	q.want(join(t, q.g, Options{}, 0), 9, "2r 1r 0r ")
 }
 
 func TestNothingIsDeliveredWhileRanking(t *testing.T) {
