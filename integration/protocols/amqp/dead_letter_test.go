@@ -132,8 +132,19 @@ func TestDeadLettersDoNotWaitForTicksWhenTheStoreIsBusy(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	must(t, ch.Confirm(false))
 
-	harness.Declare(t, ch, "dead")
-	arguments := amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
+	targets := []string{"dead", "audit", "archive"}
+	for _, name := range targets {
+		harness.Declare(t, ch, name)
+		must(t, ch.QueueBind(name, "", "amq.fanout", false, nil))
+	}
+
+	// With this strategy each target gets its own append, so the store can also refuse a part of one dead letter.
+	arguments := amqp091.Table{
+		"x-queue-type":           "quorum",
+		"x-overflow":             "reject-publish",
+		"x-dead-letter-exchange": "amq.fanout",
+		"x-dead-letter-strategy": "at-least-once",
+	}
 	_, err := ch.QueueDeclare("jobs", true, false, false, false, arguments)
 	must(t, err)
 
@@ -151,5 +162,7 @@ func TestDeadLettersDoNotWaitForTicksWhenTheStoreIsBusy(t *testing.T) {
 
 	must(t, last.Nack(true, false))
 
-	wait.Equal(t, "dead letters", messages, func() int { return count(t, ch, "dead") })
+	for _, name := range targets {
+		wait.Equal(t, "dead letters in "+name, messages, func() int { return count(t, ch, name) })
+	}
 }

@@ -35,6 +35,14 @@ type DeadLetter struct {
 	Logs *DeadLetterLogs
 }
 
+// copies returns the number of topics that already have the dead letter, including exchange logs.
+func (l *DeadLetter) copies() int {
+	if l.Logs == nil {
+		return len(l.Reached)
+	}
+	return len(l.Reached) + len(l.Logs.Reached)
+}
+
 // DeadLetterLogs lists the topics that got a dead letter as exchange logs. They are kept apart from DeadLetter.Reached
 // because an exchange log does not count as a route.
 type DeadLetterLogs struct{ Reached []kernel.TopicID }
@@ -58,6 +66,8 @@ type DeadLetterBatch struct {
 	hold    []bool
 	pending []pendingDeadLetter
 	over    func(*DeadLetterBatch)
+
+	oldestCopies int // what Letters[0].copies returned before this attempt
 }
 
 // Done reports that Letters[i] was stored or dropped or, with keep, must be retried.
@@ -174,6 +184,7 @@ func (s *shard) sendDeadLetters(sg *shareGroup) {
 	b := newDeadLetterBatch(sg, letters, pending, func(b *DeadLetterBatch) {
 		s.ask(func() { s.finishDeadLetters(sg, b, term) })
 	})
+	b.oldestCopies = letters[0].copies()
 	b.Limits, b.Last = sg.limits, len(sg.deadLetterWaiters) > 0
 	sg.deadLetterBatch = b
 	if !s.deadLetters.box.post(b) {
@@ -276,11 +287,11 @@ func (s *shard) finishDeadLetters(sg *shareGroup, b *DeadLetterBatch, term uint6
 	if len(again) > 0 {
 		sg.deadLetters = append(again, sg.deadLetters...)
 
-		// A busy target takes the first letters of a batch and refuses the others, which can follow at once. Only a
-		// failure of the oldest letter waits for the next tick, unless FlushDeadLetters needs its last attempt.
-		isOldestKept := b.keep[0]
+		// A busy target takes the first appends of a batch and refuses the others, which can follow at once. The group
+		// waits for the next tick only if the oldest letter got no further, unless FlushDeadLetters needs its last attempt.
+		isOldestStuck := b.keep[0] && b.Letters[0].copies() == b.oldestCopies
 		needsLastAttempt := !b.Last && len(sg.deadLetterWaiters) > 0
-		if isOldestKept && !needsLastAttempt {
+		if isOldestStuck && !needsLastAttempt {
 			s.postpone(sg)
 		}
 	}
