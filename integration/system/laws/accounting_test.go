@@ -282,7 +282,10 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 
 // earliest returns the time before which a destination must not deliver a scheduled message, or the zero time.
 func earliest(d *destination, a *arrival) time.Time {
-	isQuorumQueue := d.arguments["delivery-limit"] != nil && d.log == nil && d.created < a.during.from
+	// A share group on an MQTT filter reads the log of that filter, and so does not wait, whatever its queue type.
+	hasOwnLog := d.log == nil && !strings.HasPrefix(d.name, poolPrefix)
+	isQuorumQueue := d.arguments["delivery-limit"] != nil && hasOwnLog && d.created < a.during.from
+
 	switch {
 	case a.schedule == byTopic:
 		return a.sent.Add(time.Second)
@@ -317,7 +320,7 @@ func (l *ledger) isFinal(d *destination, got delivery) bool {
 	switch {
 	case got.disposition != accept && got.disposition != reject, got.certainty == unsure:
 		return false
-	case l.mayBeRevoked(d, got), l.mayBeFetchedAgain(d, got):
+	case l.mayBeRevoked(d, got), l.mayBeFetchedAgain(d, got), l.mayAwaitDeadLetter(d, got):
 		return false
 	case got.certainty == durable:
 		return true
@@ -353,6 +356,23 @@ func (l *ledger) mayBeFetchedAgain(d *destination, got delivery) bool {
 
 	firstFetch := max(l.attachments[got.attachment].life.from, l.byID[got.id].during.from)
 	return period{firstFetch, got.held.to}.hasAny(l.restarts)
+}
+
+// mayAwaitDeadLetter reports whether the broker may have restarted before it had stored the dead letter of a rejected
+// message. Only the leader's memory has the rejection until then, so the message returns to its queue.
+func (l *ledger) mayAwaitDeadLetter(d *destination, got delivery) bool {
+	if got.disposition != reject {
+		return false
+	}
+
+	// A dead letter that waits counts as unacked, so none waits once the queue has been empty.
+	waiting := since(got.held.to)
+	if i := slices.IndexFunc(d.emptyAt, func(step int) bool { return step > got.held.to }); i >= 0 {
+		waiting.to = d.emptyAt[i]
+	}
+
+	hasTarget := func(s settings) bool { return s.deadLetterTarget() != nil }
+	return waiting.hasAny(l.restarts) && slices.ContainsFunc(d.during(waiting), hasTarget)
 }
 
 // checkAnswers checks that the publishers got the answers that the installation explains.

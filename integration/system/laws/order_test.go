@@ -81,7 +81,10 @@ func (l *ledger) mayHaveReturned(d *destination, a *arrival, got delivery) bool 
 // staysAhead reports whether a, which was published before b, is also ahead of b in a destination.
 func (l *ledger) staysAhead(d *destination, a, b *arrival) bool {
 	takeOneWay := len(a.via) == 1 && len(b.via) == 1 && a.source == b.source && a.isInOrder && b.isInOrder
-	haveOneKey := a.to == b.to && a.to.exchange != ""
+
+	// An MQTT topic name and the routing key that corresponds to it are different record keys.
+	haveOneKey := a.to == b.to && a.to.exchange != "" && a.protocol.isMQTT() == b.protocol.isMQTT()
+
 	switch {
 	case !takeOneWay, d.ordersByKey && !haveOneKey, d.kind == queueKind && a.priority != b.priority, l.mayBeWithheld(a.message, d):
 		return false
