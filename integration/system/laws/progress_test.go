@@ -111,13 +111,14 @@ func (r *run) emptyQueues() error {
 		}
 
 		var waiting []backlog
-		taken := 0
+		taken, total := 0, 0
 		for _, name := range slices.Sorted(maps.Keys(backlogs)) {
 			b := backlogs[name]
 			if b.size() == 0 {
 				continue
 			}
 			waiting = append(waiting, b)
+			total += b.size()
 
 			d := r.destination(name)
 			if d == nil || d.onward != nil || d.temporary || len(r.consumersOf(name)) > 0 {
@@ -132,6 +133,9 @@ func (r *run) emptyQueues() error {
 
 		if len(waiting) == 0 {
 			return nil
+		}
+		if r.leastBacklog == 0 || total < r.leastBacklog {
+			r.leastBacklog = total
 		}
 		if taken == 0 {
 			return broken(progress, "messages do not move", "all faults have ended and all consumers are willing; got %+v",

@@ -79,6 +79,7 @@ type run struct {
 	raceFrom     int             // the step after which results depend on timing; see racesForRoom
 	checksStatus bool
 	violation    *violation
+	leastBacklog int // the fewest messages that emptyQueues has seen waiting, or 0 before its first call
 
 	// Consumers, viewers and the second tenant go on until ctx ends.
 	ctx        context.Context
@@ -264,6 +265,7 @@ const maxExtensions = 3
 
 // await polls until try returns nil. If patience ends first, a law is broken. A violation from try says which.
 // An overloaded broker is slow, but does not stand still, so patience begins again if consumers have received messages meanwhile.
+// Consumers might receive the same messages for ever, so that counts only a few times. A new least backlog always counts.
 func (r *run) await(l law, kind string, try func() error) *violation {
 	const firstPause, longestPause = 5 * time.Millisecond, 500 * time.Millisecond
 	deadline, received, extensions := time.Now().Add(r.patience), r.journal.received(), 0
@@ -271,6 +273,7 @@ func (r *run) await(l law, kind string, try func() error) *violation {
 	for pause := firstPause; ; pause = min(pause*3/2, longestPause) {
 		// The last attempt begins after the deadline, so a stall of this process alone breaks no law.
 		isLast := time.Now().After(deadline)
+		leastBacklog := r.leastBacklog
 		err := try()
 		if err == nil {
 			return nil
@@ -280,6 +283,8 @@ func (r *run) await(l law, kind string, try func() error) *violation {
 		isAdvancing := now > received
 		received = now
 		switch {
+		case r.leastBacklog < leastBacklog:
+			deadline = time.Now().Add(r.patience)
 		case isAdvancing && time.Until(deadline) < r.patience/2 && extensions < maxExtensions:
 			deadline = time.Now().Add(r.patience)
 			extensions++
