@@ -409,3 +409,36 @@ func TestWebSocketCanBecomeIdleAfterEveryByte(t *testing.T) {
 		t.Errorf("stream: got %q and error %v, want %q", got.String(), readErr, want)
 	}
 }
+
+// expiringReader lets the read deadline of its connection pass just after a read has failed.
+type expiringReader struct{ net.Conn }
+
+func (r expiringReader) Read(b []byte) (int, error) {
+	n, err := r.Conn.Read(b)
+	if err != nil {
+		_ = r.SetReadDeadline(time.Unix(1, 0))
+	}
+	return n, err
+}
+
+// A reader that got a timeout instead of the end would wait for input, be woken at once, and so spin for ever.
+func TestWebSocketReportsItsEndWhenTheDeadlinePassesAtThatMoment(t *testing.T) {
+	l := web(t, WebSocket{})
+	sent := slices.Concat(frame(0x02, []byte("ab")), frame(0x09|fin, []byte("ping")), frame(0x00|fin, []byte("cd")))
+
+	for length := range len(sent) + 1 {
+		server, client, _ := upgrade(t, l, "/mqtt", nil, "mqtt")
+		ws := server.(*wsConn)
+		ws.in.Reset(expiringReader{ws.Conn})
+
+		socket := client.NetConn().(*net.TCPConn)
+		_, err := socket.Write(sent[:length])
+		if err := errors.Join(err, socket.CloseWrite()); err != nil {
+			t.Fatal(err)
+		}
+
+		if _, err := io.ReadAll(server); err != nil {
+			t.Errorf("read of a stream that ends after %d bytes: got the error %v, want its end", length, err)
+		}
+	}
+}
