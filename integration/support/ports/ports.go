@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -20,11 +21,11 @@ const (
 	lastPort  = 32000
 )
 
-// reserved holds a file lock for each allocated port until the process exits. This stops
+// reserved holds a file lock for each allocated port until Release, or until the process exits. This stops
 // concurrent test processes from taking a port that is temporarily unbound.
 var reserved struct {
 	sync.Mutex
-	locks []*os.File
+	locks map[string]*os.File // by port
 }
 
 // Address is Reserve for a test, which it ends on an error.
@@ -45,6 +46,21 @@ func Reserve() (string, error) {
 		return "", err
 	}
 	return fmt.Sprint("127.0.0.1:", port), nil
+}
+
+// Release frees addresses from Reserve, and ignores others. A test that starts thousands of servers needs it, because
+// each reserved port takes a file descriptor. No client may connect to the addresses afterwards. It is safe for concurrent use.
+func Release(addresses ...string) {
+	reserved.Lock()
+	defer reserved.Unlock()
+
+	for _, address := range addresses {
+		port := strings.TrimPrefix(address, "127.0.0.1:")
+		if lock := reserved.locks[port]; lock != nil {
+			_ = lock.Close()
+			delete(reserved.locks, port)
+		}
+	}
 }
 
 // Prefix reserves ten loopback ports that differ only in their last digit, and returns their other digits.
@@ -73,10 +89,17 @@ func reserveRange(count int) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("reserve a port: %w", err)
 		}
-		if locks != nil {
-			reserved.locks = append(reserved.locks, locks...)
-			return first, nil
+		if locks == nil {
+			continue
 		}
+
+		if reserved.locks == nil {
+			reserved.locks = map[string]*os.File{}
+		}
+		for i, lock := range locks {
+			reserved.locks[strconv.Itoa(first+i)] = lock
+		}
+		return first, nil
 	}
 	return 0, fmt.Errorf("no free port from %d to %d", firstPort, lastPort)
 }

@@ -198,6 +198,9 @@ func execute(t *testing.T, p plan, patience time.Duration) (r *run) {
 		err := r.perform()
 		r.violation, _ = errors.AsType[*violation](err)
 		r.violation = cmp.Or(r.network.violation.Load(), r.violation) // a wrong packet may have caused the other
+		if r.violation != nil && r.violation.law == progress {
+			r.logStall()
+		}
 		if errors.Is(err, errInconclusive) {
 			r.raceFrom = min(r.raceFrom, r.now)
 			t.Logf("the run ends at step %d without a verdict: %v", r.now, err)

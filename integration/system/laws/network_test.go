@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/ports"
 )
 
 // A profile holds the choices of a client that must not change what it receives.
@@ -58,7 +59,11 @@ func (n *network) context(parent context.Context) context.Context {
 
 // startCluster starts nodes with the network's limits and with all listeners.
 func (n *network) startCluster(t *testing.T, nodes int, binary string, args []string) *harness.Cluster {
-	cluster := harness.StartCluster(t, harness.ClusterConfig{
+	// This cleanup is registered first, so that it runs after the nodes have ended.
+	var cluster *harness.Cluster
+	t.Cleanup(func() { releasePorts(cluster) })
+
+	cluster = harness.StartCluster(t, harness.ClusterConfig{
 		Nodes:     nodes,
 		Guest:     true,
 		STOMP:     true,
@@ -69,6 +74,19 @@ func (n *network) startCluster(t *testing.T, nodes int, binary string, args []st
 	harness.Must(t, cluster.WaitHealthy(3*harness.Timeout))
 	n.cluster.Store(cluster)
 	return cluster
+}
+
+// releasePorts frees the ports of a cluster, which may be nil. An hour of seeds would otherwise use up all ports.
+func releasePorts(cluster *harness.Cluster) {
+	if cluster == nil {
+		return
+	}
+
+	for _, node := range cluster.Nodes {
+		secure := node.Secure
+		ports.Release(node.AMQP, node.MQTT, node.Kafka, node.STOMP, node.HTTP, node.Peers)
+		ports.Release(secure.AMQP, secure.MQTT, secure.Kafka, secure.HTTP, secure.WS, secure.WSS)
+	}
 }
 
 // nextProfile returns the profile of a new client. Clients connect concurrently, so a seed does not fix who gets which.

@@ -2,8 +2,10 @@ package laws
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 )
@@ -141,6 +143,19 @@ func (r *run) emptyQueues() error {
 			return broken(progress, "messages do not move", "all faults have ended and all consumers are willing; got %+v",
 				waiting)
 		}
+	}
+}
+
+// logStall logs the connections and the goroutines of all nodes, because a stall rarely happens again when its seed is repeated.
+func (r *run) logStall() {
+	connections, result := r.request(0, http.MethodGet, "connections", "")
+	r.t.Logf("connections (error %v): %s", result.err, connections)
+
+	for i, node := range r.cluster.Nodes {
+		var files map[string][]byte
+		response, result := r.request(i, http.MethodPost, fmt.Sprint("diagnostics/", node.ID), "{}")
+		err := cmp.Or(result.err, json.Unmarshal([]byte(response), &files))
+		r.t.Logf("goroutines of node %d (error %v): %s", node.ID, err, files["goroutines.txt"])
 	}
 }
 
