@@ -127,6 +127,10 @@ func lockRange(dir string, first, count int) (locks []*os.File, err error) {
 
 // unused reports whether the port can be bound.
 func unused(port string) bool {
+	// A child process that started now would keep the port bound until its exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+
 	l, err := net.Listen("tcp", "127.0.0.1:"+port)
 	if err != nil {
 		return false

@@ -284,7 +284,7 @@ func (l *ledger) checkDelivered(d *destination, m *message) *violation {
 func earliest(d *destination, a *arrival) time.Time {
 	// A share group on an MQTT filter reads the log of that filter, and so does not wait, whatever its queue type.
 	hasOwnLog := d.log == nil && !strings.HasPrefix(d.name, poolPrefix)
-	isQuorumQueue := d.arguments["delivery-limit"] != nil && hasOwnLog && d.created < a.during.from
+	isQuorumQueue := d.isQuorum() && hasOwnLog && d.created < a.during.from
 
 	switch {
 	case a.schedule == byTopic:

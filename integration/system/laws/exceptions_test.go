@@ -28,6 +28,7 @@ var exceptions = []exception{
 	{hasUnsubscribed, "The backlog of an ended MQTT subscription is only estimated."},
 	{hasEnded, "A temporary queue or session keeps nothing beyond its connection, or through a failure."},
 	{expiresUnseen, "Only a queue has a dead-letter rule. Other readers pass over an expired message."},
+	{missesLog, "A scheduled message that is discarded before its time never enters its queue's log. The queue counts it."},
 }
 
 func isTrimmed(_ *ledger, d *destination, _ *arrival) bool {
@@ -47,6 +48,14 @@ func hasEnded(l *ledger, d *destination, a *arrival) bool {
 
 func expiresUnseen(_ *ledger, d *destination, a *arrival) bool {
 	return a.expires && d.kind != queueKind && d.kind != topicKind
+}
+
+func missesLog(l *ledger, d *destination, a *arrival) bool {
+	queue := d.log
+	if a.schedule != byHeader || queue == nil || !queue.isQuorum() || len(l.deliveries[queue][a.id]) > 0 {
+		return false
+	}
+	return since(a.arrives.from).hasAny(queue.purges) || !queue.exists()
 }
 
 // A knownFault is a fault of the broker that is not fixed yet. The test avoids it, unless it has the flag

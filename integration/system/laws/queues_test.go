@@ -232,6 +232,9 @@ func (g *generator) declare(name, log string, s settings, then func(*installatio
 	}, needs...)
 }
 
+// isQuorum reports whether a destination was declared as a quorum queue. Only those have a delivery limit in the model.
+func (d *destination) isQuorum() bool { return d.arguments["delivery-limit"] != nil }
+
 func (g *generator) declareJobs(name string) {
 	g.declare(name, "", merge(g.limits(), g.lifetime(), g.deadLetters()), nil)
 }
