@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -127,9 +128,12 @@ func lockRange(dir string, first, count int) (locks []*os.File, err error) {
 
 // unused reports whether the port can be bound.
 func unused(port string) bool {
-	// A child process that started now would keep the port bound until its exec.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
+	// A child process that started now would keep the port bound until its exec. On macOS, net.Listen takes this lock
+	// itself, so taking it here could deadlock.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 
 	l, err := net.Listen("tcp", "127.0.0.1:"+port)
 	if err != nil {
