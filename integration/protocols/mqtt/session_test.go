@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
@@ -359,6 +361,44 @@ func testWill(t *testing.T, version byte) {
 		}
 	}
 	p.Ping()
+}
+
+// The broker repeats a will that a full queue has refused. The subscribers that have had it must not get it again.
+func TestWillThatAFullQueueRefusesReachesSubscribersOnce(t *testing.T) {
+	wiretest.InBothVersions(t, func(t *testing.T, version byte) {
+		topic, full := name("will"), harness.Name("full")
+		_, ch := shared.DialAMQP(t)
+		harness.Must(t, ch.Confirm(false))
+		_, err := ch.QueueDeclare(full, true, false, false, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+		harness.Must(t, err)
+		harness.Must(t, ch.QueueBind(full, topic, "amq.topic", false, nil))
+		harness.PublishConfirmed(t, ch, "", full, amqp.Publishing{Body: []byte("first")})
+
+		subscribers := []*peer{open(t, shared, clean(version)), open(t, shared, v5(name("persistent")))}
+		for _, s := range subscribers {
+			s.Subscribe(wire.Filter{Name: topic, QoS: 1})
+		}
+
+		req := clean(version)
+		req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
+		_ = open(t, shared, req).Close()
+		for _, s := range subscribers {
+			s.WantMessages(true, "gone")
+		}
+
+		for _, want := range []string{"first", "gone"} {
+			wait.Equal(t, "the next message of the queue", want, func() string {
+				got, _, err := ch.Get(full, true)
+				harness.Must(t, err)
+				return string(got.Body)
+			})
+		}
+
+		harness.PublishConfirmed(t, ch, "amq.topic", topic, amqp.Publishing{Body: []byte("last"), DeliveryMode: amqp.Persistent})
+		for _, s := range subscribers {
+			s.WantMessages(true, "last")
+		}
+	})
 }
 
 // 3.1.3.2.2: Will Delay Interval.

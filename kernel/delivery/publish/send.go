@@ -39,7 +39,7 @@ func (p *Publisher) send(
 		p.s.reportWithheld(route.logs.withheld)
 	}
 	// Non-durable subscribers cannot drop duplicates, so they do not get a resent or retried publish again.
-	if len(route.live)+len(route.replies) > 0 && (pub.QoS2 == nil || !pub.QoS2.Repeat()) {
+	if len(route.live)+len(route.replies) > 0 && !pub.Offered && (pub.QoS2 == nil || !pub.QoS2.Repeat()) {
 		var receipt transient.Receipt
 		if awaitsNodes {
 			receipt = j

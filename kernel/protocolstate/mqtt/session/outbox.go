@@ -153,7 +153,7 @@ func (r *record) mayRetry(msg *sessionpb.Message, err error) bool {
 	}
 }
 
-// send publishes a message and waits for the outcome.
+// send publishes a message and waits for the outcome. It may set msg.Offered, which the caller commits.
 func (r *record) send(msg *sessionpb.Message) error {
 	cfg, done := &r.m.cfg, make(outcome, 1)
 	ctx, cancel := context.WithTimeout(r.m.ctx, confirmWait)
@@ -211,13 +211,15 @@ func (r *record) send(msg *sessionpb.Message) error {
 
 	rec.Timestamp = now
 	id := kernel.NewDedupID(binary.BigEndian.AppendUint64(r.key(), msg.Id))
-	opt := publish.Options{Retain: msg.Will.GetRetain(), ID: id, LateWill: lateWill(msg.Will)}
+	opt := publish.Options{Retain: msg.Will.GetRetain(), ID: id, LateWill: lateWill(msg.Will), Offered: msg.Offered}
 	if _, err := p.Send(string(msg.Topic), &rec, opt, 0); err != nil {
 		return err
 	}
 
 	select {
 	case err := <-done:
+		// After any other failure, it is unknown whether the subscribers on other nodes have the message.
+		msg.Offered = msg.Offered || kernel.CodeOf(err) == kernel.CodeLimit
 		return err
 	case <-ctx.Done():
 		return kernel.NewError(kernel.CodeUnknown, "the publish was not confirmed within %v", confirmWait)

@@ -581,7 +581,8 @@ type Message struct {
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // unique for the client ID
 	Will          *Will                  `protobuf:"bytes,2,opt,name=will,proto3" json:"will,omitempty"`
 	Topic         []byte                 `protobuf:"bytes,3,opt,name=topic,proto3" json:"topic,omitempty"`
-	Event         []byte                 `protobuf:"bytes,4,opt,name=event,proto3" json:"event,omitempty"` // JSON
+	Event         []byte                 `protobuf:"bytes,4,opt,name=event,proto3" json:"event,omitempty"`      // JSON
+	Offered       bool                   `protobuf:"varint,5,opt,name=offered,proto3" json:"offered,omitempty"` // non-durable subscribers have had it, although a limit has refused it elsewhere
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -642,6 +643,13 @@ func (x *Message) GetEvent() []byte {
 		return x.Event
 	}
 	return nil
+}
+
+func (x *Message) GetOffered() bool {
+	if x != nil {
+		return x.Offered
+	}
+	return false
 }
 
 // Holder names a session and the attachment that makes a call.
@@ -1734,12 +1742,13 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\n" +
 	"connection\x18\x15 \x01(\x04R\n" +
 	"connection\x12\x12\n" +
-	"\x04late\x18\x16 \x01(\bR\x04late\"p\n" +
+	"\x04late\x18\x16 \x01(\bR\x04late\"\x8a\x01\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04will\x18\x02 \x01(\v2\x15.trivium.session.WillR\x04will\x12\x14\n" +
 	"\x05topic\x18\x03 \x01(\fR\x05topic\x12\x14\n" +
-	"\x05event\x18\x04 \x01(\fR\x05event\"z\n" +
+	"\x05event\x18\x04 \x01(\fR\x05event\x12\x18\n" +
+	"\aoffered\x18\x05 \x01(\bR\aoffered\"z\n" +
 	"\x06Holder\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\fR\bclientId\x12;\n" +
