@@ -383,6 +383,39 @@ func TestOrderingKeys(t *testing.T) {
 }
 
 // Order by key holds with priorities, a single active consumer, QoS 2 and a TTL of 0.
+func TestFullQueueWithOrderByKeyDropsItsOldestMessage(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+
+	for _, queueType := range []string{"classic", "quorum"} {
+		for limit, value := range map[string]int{"x-max-length": 2, "x-max-length-bytes": 2 * len("a1")} {
+			name := queueType + "." + limit
+			arguments := amqp.Table{"x-queue-type": queueType, "x-order-by": "key", limit: value}
+			_, err := ch.QueueDeclare(name, true, false, false, false, arguments)
+			harness.Must(t, err)
+			publish := func(body string) {
+				message := amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"x-kafka-key": body[:1]}}
+				harness.PublishConfirmed(t, ch, "", name, message)
+			}
+
+			// The key a is blocked. A consumer returns b1, which is then the only message that can be delivered.
+			publish("a1")
+			blocking := wantPull(t, ch, name, "a1")
+			publish("a2")
+			publish("b1")
+			harness.Must(t, wantPull(t, ch, name, "b1").Reject(true))
+			wait.Equal(t, "unacked messages of "+name, 1, func() int { return queueState(t, b, name).Unacked })
+
+			publish("a3")
+			wantPull(t, ch, name, "b1")
+			harness.Must(t, blocking.Ack(false))
+			wantPull(t, ch, name, "a3")
+		}
+	}
+}
+
 func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)

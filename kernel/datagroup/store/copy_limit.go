@@ -48,9 +48,15 @@ func (w *window) droppable() iter.Seq[sharegroup.Span] {
 }
 
 // evict drops up to n records from the head of those that count against a length limit.
-func (w *window) evict(n int64) int64 {
-	if w.hasCopies() {
+//
+// With order by key, the head is the oldest record, and not the next one to be delivered. Otherwise the records behind one
+// blocked key would fill the queue, and those of all other keys would be dropped.
+func (sg *shareGroup) evict(w *window, n int64) int64 {
+	switch {
+	case w.hasCopies():
 		return w.EvictFrom(w.part.CopiedEnd(), n, sharegroup.MaxLen)
+	case sg.policy.OrderBy != "":
+		return w.EvictOldest(sharegroup.MaxOffset, n, sharegroup.MaxLen)
 	}
 	return w.EvictHead(n, sharegroup.MaxLen)
 }
