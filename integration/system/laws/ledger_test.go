@@ -263,8 +263,15 @@ func (l *ledger) exits(d *destination, a *arrival) (all []exit) {
 		all = append(all, exit{reason: reason})
 	}
 
-	for _, s := range d.during(a.stay) {
+	eras := d.during(a.stay)
+	lacksTarget := func(s settings) bool { return s.deadLetterTarget() == nil }
+	for i, s := range eras {
 		for _, reason := range l.deaths(d, a, s) {
+			// A dead letter that still waits is dropped and counted when its queue loses the dead-letter exchange.
+			if !lacksTarget(s) && slices.ContainsFunc(eras[i+1:], lacksTarget) {
+				all = append(all, exit{reason: "dead_letter_failed"})
+			}
+
 			e := exit{reason: reason, to: s.deadLetterTarget(), during: a.stay, repeats: l.isDisturbed(a.stay)}
 			if !s.keepsDeadLetters() {
 				e.unroutable = "dead_letter_failed"
