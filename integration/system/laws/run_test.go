@@ -265,7 +265,8 @@ const maxExtensions = 3
 
 // await polls until try returns nil. If patience ends first, a law is broken. A violation from try says which.
 // An overloaded broker is slow, but does not stand still, so patience begins again if consumers have received messages meanwhile.
-// Consumers might receive the same messages for ever, so that counts only a few times. A new least backlog always counts.
+// Consumers might receive the same messages for ever, so deliveries extend the wait only maxExtensions times. A backlog that is
+// smaller than ever before always extends it.
 func (r *run) await(l law, kind string, try func() error) *violation {
 	const firstPause, longestPause = 5 * time.Millisecond, 500 * time.Millisecond
 	deadline, received, extensions := time.Now().Add(r.patience), r.journal.received(), 0
