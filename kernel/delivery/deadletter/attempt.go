@@ -68,6 +68,9 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 
 	if !state.Offered && !state.Held {
 		route.Observe()
+		if route.Routed { // otherwise the letter is kept, or counted as dropped
+			route.ReportWithheld()
+		}
 	}
 	if route.Live && !state.Offered {
 		state.Offered = true
