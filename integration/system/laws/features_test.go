@@ -66,7 +66,9 @@ var features = []feature{
 		draw: func(g *generator) {
 			name := g.some("history")
 			g.admin("topic alter "+name+" --partitions "+pick(g, "4", "5"), func(in *installation) {
-				in.destination(name).hasOnePartition = false
+				d := in.destination(name)
+				d.hasOnePartition = false
+				d.expansions = append(d.expansions, in.now)
 			}, name)
 		},
 	},

@@ -54,6 +54,8 @@ type destination struct {
 	hasOnePartition bool // it is a topic that has never had more
 	ordersByKey     bool // messages with different keys may pass each other
 
+	expansions []int // the steps that may have added partitions to it
+
 	temporary bool // it ends with the connection of its consumer
 	paused    bool
 	purges    []int // the steps that purged it

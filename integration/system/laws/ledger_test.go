@@ -1,6 +1,7 @@
 package laws
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -221,6 +222,14 @@ func (l *ledger) arrive(d *destination, m *message, e exit, copies int) *arrival
 		copies *= l.subscriptions(d, *e.to, e.during, period.overlaps)
 	}
 
+	// Each partition drops duplicates by itself, and a retry may go to another partition once the topic has more of them.
+	isDeduplicated := m.manner == twice || (m.manner == asWill && l.hasRefusingQueue(m.to, m.during))
+	for _, step := range cmp.Or(d.log, d).expansions {
+		if isDeduplicated && m.during.hasAny([]int{step}) {
+			copies++
+		}
+	}
+
 	// A subscriber without a persistent session does not recognize every retry.
 	isRetried := m.manner == twice || m.manner == resent || l.isDisturbed(e.during)
 	if e.repeats || (d.temporary && isRetried) {
@@ -382,6 +391,13 @@ func (l *ledger) mayOverflow(d *destination, a *arrival, s settings) bool {
 	return s.exceeded(messages, bytes)
 }
 
+// hasRefusingQueue reports whether an address may have led to a queue that refuses messages while it is full.
+func (l *ledger) hasRefusingQueue(to address, during period) bool {
+	return slices.ContainsFunc(l.possible(to, during), func(d *destination) bool {
+		return slices.ContainsFunc(d.during(during), settings.refuses)
+	})
+}
+
 // mayRefuse reports whether a queue behind an address may have been full, and have refused a message.
 func (l *ledger) mayRefuse(m *message, to address, during period) bool {
 	for _, d := range l.possible(to, during) {
@@ -446,9 +462,7 @@ func (l *ledger) transfers(d *destination, a *arrival) (all []exit) {
 	e := exit{reason: "forwarded", to: &t.to, during: during, expires: a.expires, dropsProperties: t.usesMQTT3}
 
 	// A transfer that waits for room sends again what followed the refused message.
-	mayWait := slices.ContainsFunc(l.possible(t.to, during), func(next *destination) bool {
-		return slices.ContainsFunc(next.during(during), settings.refuses)
-	})
+	mayWait := l.hasRefusingQueue(t.to, during)
 	e.isInOrder = !mayWait
 	e.repeats = mayWait || l.isDisturbed(during) || during.hasAny(l.interruptions)
 
