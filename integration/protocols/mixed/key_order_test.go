@@ -382,7 +382,6 @@ func TestOrderingKeys(t *testing.T) {
 	}
 }
 
-// Order by key holds with priorities, a single active consumer, QoS 2 and a TTL of 0.
 func TestFullQueueWithOrderByKeyDropsItsOldestMessage(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
@@ -416,6 +415,7 @@ func TestFullQueueWithOrderByKeyDropsItsOldestMessage(t *testing.T) {
 	}
 }
 
+// Order by key holds with priorities, a single active consumer, QoS 2 and a TTL of 0.
 func TestOrderByKeyWithOtherSettings(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
