@@ -7,7 +7,7 @@ CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)) $(RACE_PACK
 CI_CLUSTER_TESTS := PromotedStandbyHasEveryKindOfState InterruptedPromotionLeavesTheClusterServing LedgerOverPausesAndACrash AddedNodesTakeOverLoad SplitKeepsTheStateOfClients AMQPSurvivesFailover MQTTSurvivesFailover \
 	QoS2RepeatedBeforeItsAnswer QoS2RepeatedBeforeItsRelease SettledBeforeAPlannedChange \
 	InputPrecedesWillAndTakeover PublishAcrossDataGroups PublishDoesNotRecreateQueueDeletedOnAnotherNode \
-	SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
+	SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited StandbyConsumerTakesOverInOrder
 CI_FOLLOWER_TESTS := RequeueKeepsOrder DeadLetterHops Overflow BindingsRoute TxPublish OutcomesOfPublishes OutcomesOfDeliveries \
 	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics \
 	StompPy ReceiptsKeepTheOrderOfTheSends

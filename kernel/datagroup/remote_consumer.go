@@ -146,10 +146,7 @@ func (c *remoteConsumer) deliver(batch []kernel.Delivery) {
 	first := len(rest) > 0 && !c.returning && !c.closed
 	if first && c.replayStart == nil {
 		c.returning = true
-		s.start(&datagrouppb.ConsumerRequest{
-			Consumer: c.id,
-			Call:     &datagrouppb.ConsumerRequest_Recall{Recall: &kernelpb.Empty{}},
-		}, c.recalled)
+		s.start(c.recall(), c.recalled)
 	}
 	c.settleAll(kernel.Cancel, rest)
 	s.mu.Unlock()
@@ -160,6 +157,14 @@ func (c *remoteConsumer) deliver(batch []kernel.Delivery) {
 	c.repay(len(rest))
 	if first && c.replayStart != nil {
 		c.end(errReplayDeferred)
+	}
+}
+
+// recall returns the request that takes all credit from the consumer. No delivery follows its reply.
+func (c *remoteConsumer) recall() *datagrouppb.ConsumerRequest {
+	return &datagrouppb.ConsumerRequest{
+		Consumer: c.id,
+		Call:     &datagrouppb.ConsumerRequest_Recall{Recall: &kernelpb.Empty{}},
 	}
 }
 
@@ -359,12 +364,18 @@ func (c *remoteConsumer) Leave() {
 	c.stream.mu.Lock()
 	pushed := c.pushed
 	c.stream.mu.Unlock()
-	if pushed {
-		c.Stop() // deliveries under way are returned first, so that they do not count as failed
+
+	// Deliveries under way are returned first, so that they do not count as failed. Stop would achieve that too, but it
+	// ends the role of a single active consumer, and the standby would get later records before the requeued ones.
+	mayGetRecords := pushed && !c.stopped && c.replayStart == nil
+	if mayGetRecords {
+		_ = c.stream.call(context.Background(), c.recall(), nil) // the end of the stream has the same effect
 	}
+
 	if !c.left {
 		c.stopped, c.left = true, true
 		c.do(datagrouppb.ConsumerAction_CONSUMER_ACTION_LEAVE)
+		c.repay(allUnits)
 	}
 }
 
