@@ -232,11 +232,17 @@ func (c *conn) onUnsubscribe(f *wire.Frame) error {
 // unsubscribe ends a subscription and requeues its unacknowledged messages. RabbitMQ keeps those until the connection
 // ends, although it refuses their acks.
 func (c *conn) unsubscribe(s *subscription) {
-	s.consumer.Drain() // first, so that no message in the mode auto is settled and then not sent
-	s.stop()
 	delete(c.subscriptions, s.tag)
 	s.unsubscribed = true
-	s.leaveIfDone()
+
+	// Drain ends the role of a single active consumer without requeuing, so its standby would get later messages first.
+	// It is therefore used only while a held commit keeps the consumer from leaving.
+	if s.taken > 0 {
+		s.consumer.Drain()
+	} else {
+		s.consumer.Leave()
+	}
+	s.stop() // last, so that no message in the mode auto is settled and then not sent
 }
 
 func (c *conn) unsubscribeAll() {

@@ -1,6 +1,7 @@
 package stomp
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -139,6 +140,33 @@ func TestUnsubscribeRequeues(t *testing.T) {
 	c.send("ACK", "", "id", message.Headers["ack"])
 	c.expectError("Subscription not found")
 	c.expectNothing()
+}
+
+// Each subscriber holds the first two messages when it leaves, so the standby must begin with those.
+func TestStandbySubscriberTakesOverInOrder(t *testing.T) {
+	queue := harness.Name("ledger")
+	arguments := map[string]any{"x-single-active-consumer": true}
+	shared.API().Must(t, "PUT", "queues/%2F/"+queue, map[string]any{"durable": true, "arguments": arguments})
+	destination := "/amq/queue/" + queue
+	dial(t, shared).fill(destination, 100)
+	subscribe := func() *client {
+		c := dial(t, shared)
+		c.subscribe(destination, "ack", "client", "prefetch-count", "2")
+		return c
+	}
+
+	active := subscribe()
+	for turn := range 60 {
+		standby := subscribe()
+		want(t, fmt.Sprint("first messages of subscriber ", turn), active.bodies(2), numbers(2))
+
+		if turn%2 == 0 {
+			active.call("UNSUBSCRIBE", "id", "0")
+		} else {
+			active.call("DISCONNECT")
+		}
+		active = standby
+	}
 }
 
 func TestDeletedQueueCancelsItsSubscriptionWhoseIDCanBeUsedAgain(t *testing.T) {
