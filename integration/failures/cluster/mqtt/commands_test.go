@@ -86,12 +86,18 @@ func TestOutageOfAnotherDataGroupDoesNotHoldACommand(t *testing.T) {
 	harness.Must(t, err)
 	failing := majorityOfAnotherGroup(t, status.Groups)
 
-	var device string
+	// A client can connect only while the data group of its client ID has a majority, even with a clean session.
+	// The backend therefore takes an ID that is known to belong to the home group, as the device does.
+	var idsInHomeGroup []string
 	for number := range devices {
 		if id := clustertest.DeviceID(number); clustertest.SessionGroup(t, c.Nodes[0], id) == harness.HomeGroup {
-			device = id
+			idsInHomeGroup = append(idsInHomeGroup, id)
 		}
 	}
+	if len(idsInHomeGroup) < 2 {
+		t.Fatalf("got the sessions %q in the home group, want at least two", idsInHomeGroup)
+	}
+	device, backend := idsInHomeGroup[0], idsInHomeGroup[1]
 
 	var survivor *harness.Node
 	for _, n := range c.Nodes {
@@ -108,7 +114,7 @@ func TestOutageOfAnotherDataGroupDoesNotHoldACommand(t *testing.T) {
 		})
 	})
 
-	harness.WaitToken(t, survivor.DialMQTT(t, "").Publish(clustertest.CommandTopic(device), 1, false, "over MQTT"))
+	harness.WaitToken(t, survivor.DialMQTT(t, backend).Publish(clustertest.CommandTopic(device), 1, false, "over MQTT"))
 	_, ch := survivor.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "amq.topic", "dev."+device+".cmd", amqp.Publishing{Body: []byte("over AMQP")})
