@@ -27,6 +27,7 @@ var (
 type catchUpTransport struct {
 	*leaseTransport
 	last        func() uint64                         // last index of the local log
+	termAt      func(uint64) (uint64, error)          // term of an entry of the local log
 	most        uint64                                // entries per append
 	extendBatch func(*raft.AppendEntriesRequest, int) // see Group.extendBatch
 	synced      func(uint64) uint64                   // see Group.limitCommit
@@ -49,6 +50,7 @@ type followerState struct {
 	has        uint64        // last index accepted through a synchronous append
 	back       chan struct{} // nil while the follower is reachable; otherwise closed when it is reachable again
 	batchLimit int           // see nextBatchLimit
+	conflict   uint64        // index at which skipToFollower last found a different entry, so that it asks only once
 
 	failures uint64    // failed appends
 	beat     time.Time // when the last heartbeat was sent
@@ -78,6 +80,7 @@ func newCatchUpTransport(
 	return &catchUpTransport{
 		leaseTransport: t,
 		last:           last,
+		termAt:         cfg.Group.Term,
 		extendBatch:    extendBatch,
 		synced:         cfg.Group.LimitToSynced,
 		onSend:         cfg.OnSend,
@@ -124,8 +127,13 @@ func (t *catchUpTransport) AppendEntries(
 		req.LeaderCommitIndex = t.synced(req.LeaderCommitIndex)
 	}
 	t.extendBatch(req, t.known(id).batchLimit)
+	commit := req.LeaderCommitIndex // appendInParts lowers it
+
 	begin := time.Now()
 	complete, err := t.appendInParts(id, addr, req, resp)
+	if err == nil && !resp.Success {
+		t.skipToFollower(id, addr, req, resp, commit)
+	}
 	took := time.Since(begin)
 	toStandby := !beat && IsStandby(string(id))
 	if toStandby {

@@ -1,0 +1,152 @@
+package raftgroup
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/raft"
+)
+
+// rejectionCounter is a transport that counts the synchronous appends that its peers reject.
+type rejectionCounter struct {
+	peerTransport
+	rejections *atomic.Int64
+}
+
+func (c rejectionCounter) AppendEntries(
+	id raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
+	err := c.peerTransport.AppendEntries(id, addr, req, resp)
+	if err == nil && !resp.Success {
+		c.rejections.Add(1)
+	}
+	return err
+}
+
+// newCountingCluster returns a cluster whose nodes keep their whole logs, and the number of rejected appends in it.
+func newCountingCluster(t *testing.T) (*cluster, *atomic.Int64) {
+	rejections := new(atomic.Int64)
+	c := newCluster(t, nodeOptions{
+		fileSize: 32 << 10,
+		wire:     func(trans raft.Transport) raft.Transport { return rejectionCounter{trans.(peerTransport), rejections} },
+	})
+	t.Cleanup(func() {
+		for _, n := range c.nodes {
+			n.close(t)
+		}
+	})
+	return c, rejections
+}
+
+// installFrom installs the newest checkpoint of a peer, as a replica does that cannot read one of its segments.
+func (n *node) installFrom(t *testing.T, peer *node) {
+	t.Helper()
+	transfer, err := peer.store.Send()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	w, err := n.store.Receive(io.NewSectionReader(transfer, 0, transfer.Size()))
+	if err == nil {
+		err = n.group.Install(w)
+	}
+	if err := errors.Join(err, transfer.Close()); err != nil {
+		t.Fatalf("install the checkpoint of %s on %s: %v", peer.id, n.id, err)
+	}
+}
+
+// proposeWithoutQuorum leaves entries in the log of an isolated leader that no other node has.
+func (n *node) proposeWithoutQuorum(count int) {
+	for i := range count {
+		n.group.Propose(fmt.Append(nil, "stale", i), func(error) {})
+	}
+}
+
+func TestFollowerResumesAfterAPeersCheckpoint(t *testing.T) {
+	for _, situation := range []struct {
+		name      string
+		wasLeader bool
+		later     int // entries that are committed after the checkpoint
+	}{
+		{name: "follower of an idle group"},
+		{name: "follower of a busy group", later: 100},
+		{name: "former leader of an idle group", wasLeader: true},
+		{name: "former leader of a busy group", wasLeader: true, later: 100},
+	} {
+		t.Run(situation.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testResumesAfterAPeersCheckpoint(t, situation.wasLeader, situation.later) })
+		})
+	}
+}
+
+func testResumesAfterAPeersCheckpoint(t *testing.T, wasLeader bool, later int) {
+	const mostRejections = 5
+	c, rejections := newCountingCluster(t)
+	first := c.leader(t, 0, 1, 2)
+	c.nodes[first].propose(t, "common", 200, 100)
+	c.waitEqual(t, first, 0, 1, 2)
+
+	away := (first + 1) % 3
+	if wasLeader {
+		away = first
+	}
+	a, b := (away+1)%3, (away+2)%3
+	c.net.Isolate(c.nodes[away].id)
+	if wasLeader {
+		c.nodes[away].proposeWithoutQuorum(20)
+	}
+
+	lead := c.leader(t, a, b)
+	c.nodes[lead].propose(t, "missed", 200, 100)
+	c.nodes[lead].checkpoint(t)
+	c.nodes[away].installFrom(t, c.nodes[lead])
+	c.nodes[lead].propose(t, "later", later, 100)
+
+	rejections.Store(0)
+	c.net.Rejoin(c.nodes[away].id)
+	c.nodes[lead].propose(t, "end", 1, 100)
+	c.waitEqual(t, lead, 0, 1, 2)
+	if got := rejections.Load(); got > mostRejections {
+		t.Errorf("got %d rejected appends until the follower had caught up, want at most %d", got, mostRejections)
+	}
+}
+
+// The new leader's log is longer than that of the former leader, so the former leader's last index is committed. Its
+// entries there are different ones, and must be replaced.
+func TestFormerLeadersEntriesAreNotSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stale, mostRejections = 100, 100 + 5
+		c, rejections := newCountingCluster(t)
+		former := c.leader(t, 0, 1, 2)
+		c.nodes[former].propose(t, "common", 20, 100)
+		c.waitEqual(t, former, 0, 1, 2)
+
+		c.net.Isolate(c.nodes[former].id)
+		c.nodes[former].proposeWithoutQuorum(stale)
+		a, b := (former+1)%3, (former+2)%3
+		second := c.leader(t, a, b)
+		c.nodes[second].propose(t, "new", 2*stale, 100)
+		c.waitEqual(t, second, a, b)
+
+		// A leader begins at the end of its log, so only the next one has to search the former leader's entries.
+		disk := c.nodes[second].fs
+		c.nodes[second].close(t)
+		c.start(t, second, disk)
+		third := c.leader(t, a, b)
+
+		rejections.Store(0)
+		c.net.Rejoin(c.nodes[former].id)
+		c.nodes[third].propose(t, "end", 1, 100)
+		c.waitEqual(t, third, 0, 1, 2)
+		if got := rejections.Load(); got < stale/2 || got > mostRejections {
+			t.Errorf("got %d rejected appends for %d different entries, want about one for each", got, stale)
+		}
+	})
+}
