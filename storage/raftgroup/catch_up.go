@@ -50,7 +50,7 @@ type followerState struct {
 	has        uint64        // last index accepted through a synchronous append
 	back       chan struct{} // nil while the follower is reachable; otherwise closed when it is reachable again
 	batchLimit int           // see nextBatchLimit
-	conflict   uint64        // index at which skipToFollower last found a different entry, so that it asks only once
+	probed     uint64        // the last index that skipToFollower has compared
 
 	failures uint64    // failed appends
 	beat     time.Time // when the last heartbeat was sent

@@ -11,7 +11,8 @@ import "github.com/hashicorp/raft"
 //
 // A rejection names the follower's last index. If that index is committed, and lies beyond the start of the rejected append,
 // the leader asks with an empty append whether the follower's entry there is the same as its own. If it is, Raft's log
-// matching property says that the follower needs none of the earlier entries.
+// matching property says that the follower needs none of the earlier entries. The leader asks only once for each index, so
+// that the library's own search still ends if the follower goes on rejecting appends.
 
 // skipToFollower turns the rejection of an append into a success if the follower matches this leader at a later index. It
 // then rewrites req as the append of that one entry, so that the library continues after it. Otherwise it leaves req and resp
@@ -23,10 +24,13 @@ func (t *catchUpTransport) skipToFollower(
 	resp *raft.AppendEntriesResponse,
 	commit uint64,
 ) {
-	// Only a committed entry is certain to be this leader's own, because a later leader may have replaced any other.
+	// The library sets NoRetryBackoff only if the previous entry is missing or different. After any other rejection, such as
+	// that of a full disk, a success would end the library's pauses between its attempts.
 	last := resp.LastLog
-	mayMatch := resp.Term == req.Term && req.PrevLogEntry < last && last <= commit
-	if !mayMatch || last == t.known(id).conflict {
+	isAhead := resp.NoRetryBackoff && req.PrevLogEntry < last
+
+	// Only a committed entry is certain to be this leader's own, because a later leader may have replaced any other.
+	if !isAhead || last > commit || last == t.known(id).probed {
 		return
 	}
 
@@ -45,12 +49,11 @@ func (t *catchUpTransport) skipToFollower(
 		return // the next rejection repeats the probe
 	}
 
+	t.mu.Lock()
+	t.of(id).probed = last
+	t.mu.Unlock()
 	if !answer.Success {
-		// The follower has uncommitted entries of a former leader, and the library must find where they begin.
-		t.mu.Lock()
-		t.of(id).conflict = last
-		t.mu.Unlock()
-		return
+		return // the follower has uncommitted entries of a former leader, and the library must find where they begin
 	}
 
 	req.PrevLogEntry = last - 1
