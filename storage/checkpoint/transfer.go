@@ -86,7 +86,7 @@ func (t *Transfer) Close() error {
 	return errors.Join(errs...)
 }
 
-// ErrStale is returned by Receive if the store has a newer checkpoint.
+// ErrStale means that a peer's checkpoint was refused because the store has a newer one.
 var ErrStale = errors.New("checkpoint: a newer checkpoint exists")
 
 // Receive writes the checkpoint that it reads from r, or returns ErrStale. The caller

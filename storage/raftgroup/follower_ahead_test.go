@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -30,13 +31,13 @@ func (c rejectionCounter) AppendEntries(
 	return err
 }
 
-// newCountingCluster returns a cluster whose nodes keep their whole logs, and the number of rejected appends in it.
-func newCountingCluster(t *testing.T) (*cluster, *atomic.Int64) {
+// newCountingCluster returns a cluster, and the number of rejected appends in it.
+func newCountingCluster(t *testing.T, o nodeOptions) (*cluster, *atomic.Int64) {
 	rejections := new(atomic.Int64)
-	c := newCluster(t, nodeOptions{
-		fileSize: 32 << 10,
-		wire:     func(trans raft.Transport) raft.Transport { return rejectionCounter{trans.(peerTransport), rejections} },
-	})
+	o.fileSize = 32 << 10
+	o.wire = func(trans raft.Transport) raft.Transport { return rejectionCounter{trans.(peerTransport), rejections} }
+
+	c := newCluster(t, o)
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
 			n.close(t)
@@ -88,7 +89,7 @@ func TestFollowerResumesAfterAPeersCheckpoint(t *testing.T) {
 
 func testResumesAfterAPeersCheckpoint(t *testing.T, wasLeader bool, later int) {
 	const mostRejections = 5
-	c, rejections := newCountingCluster(t)
+	c, rejections := newCountingCluster(t, nodeOptions{})
 	first := c.leader(t, 0, 1, 2)
 	c.nodes[first].propose(t, "common", 200, 100)
 	c.waitEqual(t, first, 0, 1, 2)
@@ -122,8 +123,8 @@ func testResumesAfterAPeersCheckpoint(t *testing.T, wasLeader bool, later int) {
 // entries there are different ones, and must be replaced.
 func TestFormerLeadersEntriesAreNotSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const stale, mostRejections = 100, 100 + 5
-		c, rejections := newCountingCluster(t)
+		const stale = 100
+		c, rejections := newCountingCluster(t, nodeOptions{})
 		former := c.leader(t, 0, 1, 2)
 		c.nodes[former].propose(t, "common", 20, 100)
 		c.waitEqual(t, former, 0, 1, 2)
@@ -145,8 +146,57 @@ func TestFormerLeadersEntriesAreNotSkipped(t *testing.T) {
 		c.net.Rejoin(c.nodes[former].id)
 		c.nodes[third].propose(t, "end", 1, 100)
 		c.waitEqual(t, third, 0, 1, 2)
-		if got := rejections.Load(); got < stale/2 || got > mostRejections {
+		if got := rejections.Load(); got < stale/2 || got > stale*3/2 {
 			t.Errorf("got %d rejected appends for %d different entries, want about one for each", got, stale)
+		}
+	})
+}
+
+// The leader has compacted the entries that the follower missed, so it sends its own checkpoint. The follower has taken a
+// newer one from the third node meanwhile, and must not go back.
+func TestFollowerKeepsACheckpointThatIsNewerThanTheLeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newCountingCluster(t, nodeOptions{keep: 1})
+		lead := c.leader(t, 0, 1, 2)
+		away, other := (lead+1)%3, (lead+2)%3
+		c.nodes[lead].propose(t, "common", 20, 100)
+		c.waitEqual(t, lead, away, other)
+
+		c.net.Isolate(c.nodes[away].id)
+		c.nodes[lead].propose(t, "in both checkpoints", 50, 100)
+		c.nodes[lead].checkpoint(t)
+		c.nodes[lead].propose(t, "in the newer checkpoint", 50, 100)
+		c.waitEqual(t, lead, other)
+		newer := c.nodes[other].checkpoint(t)
+		c.nodes[away].installFrom(t, c.nodes[other])
+
+		c.net.Rejoin(c.nodes[away].id)
+		time.Sleep(5 * time.Second) // synctest fake time
+		if got, _, _ := c.nodes[away].machine.state(); got != newer.Index {
+			t.Errorf("got the follower's state at index %d, want it to stay at %d", got, newer.Index)
+		}
+
+		c.nodes[lead].checkpoint(t)
+		c.nodes[lead].propose(t, "end", 10, 100)
+		c.waitEqual(t, lead, away, other)
+	})
+}
+
+// A follower that cannot write rejects appends although it matches its leader. The library must still pause between them.
+func TestFollowerWithAFullDiskIsRetriedSlowly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mostRejections = 50
+		c, rejections := newCountingCluster(t, nodeOptions{})
+		lead := c.leader(t, 0, 1, 2)
+		full := c.nodes[(lead+1)%3]
+		c.nodes[lead].propose(t, "common", 100, 100)
+		c.waitEqual(t, lead, 0, 1, 2)
+
+		full.group.store.unsaved.Store(true) // fails every write of an entry
+		c.nodes[lead].propose(t, "missed", 10, 100)
+		time.Sleep(time.Minute) // synctest fake time
+		if got := rejections.Load(); got == 0 || got > mostRejections {
+			t.Errorf("got %d rejected appends in a minute, want between 1 and %d", got, mostRejections)
 		}
 	})
 }

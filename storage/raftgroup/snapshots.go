@@ -74,9 +74,17 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 }
 
 // Create implements raft.SnapshotStore, for checkpoints that a leader sends.
+//
+// It refuses a checkpoint that is older than one from Group.Install. The machine would go back to the older state, while the
+// library continues after the newest checkpoint, so the entries between the two would never be applied. The leader writes the
+// newer checkpoint too, and then sends that.
 func (s snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration,
 	configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
+	if index < NewestCheckpoint(s.store).Index {
+		return nil, checkpoint.ErrStale
+	}
+
 	w, err := s.store.Create(checkpoint.Meta{
 		Index:              index,
 		Term:               term,
@@ -133,11 +141,12 @@ func (g *Group) Install(w *checkpoint.Writer) error {
 	}
 
 	err := w.Commit()
+	newest := NewestCheckpoint(g.cfg.Checkpoints) // the leader may have sent a newer one just before the shutdown
 	if err == nil {
-		err = g.restoreCheckpoint(meta.ID())
+		err = g.restoreCheckpoint(newest.ID())
 	}
 	if err == nil {
-		err = g.start(NewestCheckpoint(g.cfg.Checkpoints))
+		err = g.start(newest)
 	}
 	if err != nil {
 		return g.broken(err)
