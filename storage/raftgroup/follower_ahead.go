@@ -6,17 +6,17 @@ import "github.com/hashicorp/raft"
 // member. If that checkpoint lies beyond the follower's log, the follower empties its log. It then rejects every append
 // that begins before the checkpoint, because it has no entry to compare.
 //
-// After a rejection the library only moves backwards, by one entry per round trip. It would have to reach the beginning of
+// After a rejection hashicorp/raft only moves backwards, by one entry per round trip. It would have to reach the beginning of
 // its log before the follower accepted anything. That takes minutes, during which the group has one replica less.
 //
 // A rejection names the follower's last index. If that index is committed, and lies beyond the start of the rejected append,
 // the leader asks with an empty append whether the follower's entry there is the same as its own. If it is, Raft's log
 // matching property says that the follower needs none of the earlier entries. The leader asks only once for each index, so
-// that the library's own search still ends if the follower goes on rejecting appends.
+// that hashicorp/raft can still move back to an earlier entry if the follower goes on rejecting appends.
 
 // skipToFollower turns the rejection of an append into a success if the follower matches this leader at a later index. It
 // then rewrites req as the append of that one entry, so that the library continues after it. Otherwise it leaves req and resp
-// unchanged. commit is the commit index that followers may learn.
+// unchanged. commit is the leader's commit index, as limited by Group.limitCommit.
 func (t *catchUpTransport) skipToFollower(
 	id raft.ServerID,
 	addr raft.ServerAddress,

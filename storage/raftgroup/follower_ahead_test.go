@@ -182,7 +182,8 @@ func TestFollowerKeepsACheckpointThatIsNewerThanTheLeaders(t *testing.T) {
 	})
 }
 
-// A follower that cannot write rejects appends although it matches its leader. The library must still pause between them.
+// A follower that cannot write to its disk rejects appends although its log matches the leader's. The leader must still back
+// off between its attempts.
 func TestFollowerWithAFullDiskIsRetriedSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const mostRejections = 50

@@ -75,9 +75,9 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 
 // Create implements raft.SnapshotStore, for checkpoints that a leader sends.
 //
-// It refuses a checkpoint that is older than one from Group.Install. The machine would go back to the older state, while the
-// library continues after the newest checkpoint, so the entries between the two would never be applied. The leader writes the
-// newer checkpoint too, and then sends that.
+// A follower may already have a newer checkpoint, which Group.Install has taken from another follower. Create then refuses the
+// leader's. Otherwise the state machine would go back to the older checkpoint, while Raft continues after the newer one, and the
+// entries between the two would never be applied. The leader retries, and succeeds once it has written the newer checkpoint too.
 func (s snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration,
 	configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
