@@ -81,11 +81,13 @@ func TestTickIsDropped(t *testing.T) {
 		x := NewTicker(period)
 		defer x.Stop()
 
-		time.Sleep(10 * period)
+		// The sleep ends between two ticks. A tick at the same instant could arrive between the two receives.
+		time.Sleep(10*period + period/2)
+
 		<-x.C
 		select {
 		case <-x.C:
-			t.Error("more than one tick was buffered")
+			t.Error("got a second buffered tick, want only one")
 		default:
 		}
 	})
