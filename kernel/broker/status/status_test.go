@@ -155,6 +155,9 @@ func TestStatus(t *testing.T) {
 		t.Errorf("%q", names)
 	}
 
+	// A declaration returns once the catalog has the queue. The metric counts the queue once its leader has stored it too.
+	wait.Equal(t, "trivium_queues", 3, func() float64 { return gathered(t, reg)["trivium_queues"] })
+
 	consumer.Settle(kernel.Accept, 0, 0, 0)
 	var values map[string]float64
 	wait.Above(t, "what was settled is counted", 0, func() float64 {
@@ -166,7 +169,6 @@ func TestStatus(t *testing.T) {
 		"trivium_messages_received_total":  1,
 		"trivium_messages_delivered_total": 1,
 		"trivium_messages_settled_total":   1,
-		"trivium_queues":                   3,
 	} {
 		if values[name] != want {
 			t.Errorf("%s = %v, want %v", name, values[name], want)
