@@ -14,7 +14,8 @@ export function describeOwned(owned) {
     .join(" ");
 }
 
-const preview = (method, url, body) => request(method, `${url}?dry_run=true`, { body }).then(describeOwned);
+const preview = (method, url, body, headers) =>
+  request(method, `${url}?dry_run=true`, { body, headers }).then(describeOwned);
 
 /** Returns the text and run of a confirmation. The text goes on with what the request would stop. */
 export function accessChange(text, method, url, body) {
@@ -27,12 +28,12 @@ export function accessChange(text, method, url, body) {
 /** Returns a function that sends the request of a form. If that would stop something, it first fails once with the list. */
 export function accessSubmitter() {
   let accepted = "";
-  return async (method, url, body) => {
-    const stops = await preview(method, url, body);
+  return async (method, url, body, headers) => {
+    const stops = await preview(method, url, body, headers);
     if (stops && stops !== accepted) {
       accepted = stops;
       throw new Error(`${stops} Nothing is changed yet. Submit again to go ahead.`);
     }
-    await request(method, url, { body });
+    await request(method, url, { body, headers });
   };
 }

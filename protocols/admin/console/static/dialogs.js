@@ -1,9 +1,9 @@
 // Modal forms, confirmations and notifications.
-import { useId, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
+import { useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
 import { changeWarnings, withQuery } from "./api.js";
 import { Alert, Button, html } from "./components.js";
-import { parseJSON } from "./json.js";
-import { createStore, defaultVhost, vhosts } from "./state.js";
+import { Field, explainError, firstInput, readFields } from "./fields.js";
+import { createStore, defaultVhost, route, vhosts } from "./state.js";
 
 const dialog = createStore(null);
 const toast = createStore(null);
@@ -26,11 +26,15 @@ export function notify(note) {
 }
 
 /**
- * Opens a form: {title, text, fields, action, danger, submit}. Each field is {name, label, type, value, options, help,
- * required, min, section, when(values)}, where type is an input type, "textarea" or "json", and help may be a function of the values.
- * Neighbours with the same section are shown under that heading. submit(values) returns the
- * notification to show. If it throws, the form stays open and shows the error. text may be a function that returns a
- * promise of the text; the action is disabled until it has settled.
+ * Opens a form: {title, tenant, text, fields, action, danger, submit}. fields.js describes the fields. submit(values) returns
+ * the notification to show. If it throws, the form stays open and shows the error, with its lines if it has any.
+ * text may be a function that returns a
+ * promise of the text; until it has settled, the form shows the text of waiting, and the action is disabled.
+ *
+ * The form names its tenant, which is by default that of the object whose page is open. null means that it has none.
+ *
+ * The form cannot be closed while submit runs, unless it is cancellable. Cancel then aborts the signal that is the third
+ * argument of submit. reload opens the form again with the current values; it is offered after a failed precondition.
  *
  * A request that can discard messages as a side effect passes its URL through guard, the second argument of submit.
  * If the broker then refuses it, the form says what would be lost. Once the user agrees, it calls submit again with a
@@ -41,9 +45,11 @@ export function openForm(form) {
   dialog.set(form);
 }
 
+export const closeForm = () => dialog.set(null);
+
 /** Asks before a destructive action. run gets the guard of openForm. */
-export function confirm({ title, text, action, done, run }) {
-  openForm({ title, text, action, danger: true, submit: (_, guard) => run(guard).then(() => done) });
+export function confirm({ done, run, ...form }) {
+  openForm({ ...form, danger: true, submit: (_, guard) => run(guard).then(() => done) });
 }
 
 export function vhostField() {
@@ -51,42 +57,10 @@ export function vhostField() {
   return { name: "vhost", label: "Tenant", options, value: defaultVhost() };
 }
 
-function parseObject(field, text) {
-  try {
-    const value = parseJSON(text.trim() || "{}");
-    if (value && Object.getPrototypeOf(value) === Object.prototype) return value;
-  } catch {
-    // reported below
-  }
-  throw new Error(`${field.label} must be a JSON object.`);
-}
-
-function Field({
-  field: { label, type = "text", options, help, required, placeholder, readOnly, min },
-  value,
-  values,
-  onChange,
-}) {
-  const id = useId();
-  const common = { id, required, placeholder, readOnly, "aria-describedby": help && id + "-help" };
-  const text = { ...common, value, spellcheck: false, onInput: (event) => onChange(event.target.value) };
-  const note =
-    help && html`<div class="form-text" id="${id}-help">${typeof help === "function" ? help(values) : help}</div>`;
-  if (type === "checkbox") {
-    return html`
-      <div class="form-check">
-        <input class="form-check-input" type="checkbox" ...${common} checked=${value} onChange=${(event) => onChange(event.target.checked)} />
-        <label class="form-check-label" for=${id}>${label}</label>${note}
-      </div>`;
-  }
-  let input = html`<input class="form-control" type=${type} min=${min} step=${type === "datetime-local" ? 1 : null}
-    autocomplete=${type === "password" ? "new-password" : "off"} ...${text} />`;
-  if (options) {
-    input = html`<select class="form-select" ...${text}>${Object.entries(options).map(([key, name]) => html`<option value=${key}>${name}</option>`)}</select>`;
-  } else if (type === "textarea" || type === "json") {
-    input = html`<textarea class="form-control font-monospace" rows=${type === "json" ? 2 : 5} ...${text} />`;
-  }
-  return html`<div><label class="form-label" for=${id}>${label}</label>${input}${note}</div>`;
+/** Returns the tenant of a page whose address has the form #/KIND/TENANT/NAME. */
+function tenantOfPage() {
+  const [kind, vhost, name] = route.get().segments;
+  return name === undefined || kind === "connections" ? null : vhost;
 }
 
 /** Joins neighbouring fields of the same section. A field without one stands alone. */
@@ -99,32 +73,49 @@ function sectionsOf(fields) {
   return sections;
 }
 
-function FormDialog({ form: { title, text, fields = [], action, danger, submit } }) {
-  fields = fields.filter(Boolean);
+/** Shows an error, or a question, and scrolls it into sight together with the buttons below it. */
+function InSight({ tone, children }) {
   const element = useRef();
-  const [values, setValues] = useState(() =>
-    Object.fromEntries(fields.map((f) => [f.name, f.value ?? Object.keys(f.options ?? {})[0] ?? ""])),
-  );
+  useLayoutEffect(() => {
+    element.current.parentElement.lastElementChild.scrollIntoView({ block: "nearest" });
+    element.current.scrollIntoView({ block: "nearest" });
+  }, []);
+  return html`<div ref=${element}><${Alert} tone=${tone}>${children}<//></div>`;
+}
+
+function FormDialog({ form }) {
+  const { title, text, waiting = "Checking what would be lost…", action, danger, submit, cancellable, reload } = form;
+  const fields = (form.fields ?? []).filter(Boolean);
+  const { tenant = fields.some((f) => f.name === "vhost") ? null : tenantOfPage() } = form;
+  const element = useRef();
+  const [values, setValues] = useState(() => Object.fromEntries(fields.map((f) => [f.name, firstInput(f)])));
   const [status, setStatus] = useState({});
+  const [abort] = useState(() => new AbortController());
   useLayoutEffect(() => element.current.showModal(), []);
   const [loaded, setLoaded] = useState(null);
   const loads = typeof text === "function";
   useLayoutEffect(() => {
-    if (loads) text().then(setLoaded, (error) => setLoaded(`Failed to find out what would be lost: ${error.message}`));
+    if (loads) text().then(setLoaded, (error) => setLoaded(`Failed to find out what this would do: ${error.message}`));
   }, []);
   const shown = fields.filter((field) => field.when?.(values) ?? true);
+
+  function close() {
+    abort.abort();
+    if (dialog.get() === form) closeForm(); // submit may have opened another
+  }
 
   async function send(keepMessages) {
     const guard = (url) => withQuery(url, { keep_messages: keepMessages });
     setStatus({ busy: true });
     try {
-      const objects = shown.filter((f) => f.type === "json").map((f) => [f.name, parseObject(f, values[f.name])]);
-      notify(await submit({ ...values, ...Object.fromEntries(objects) }, guard));
-      element.current?.close();
+      notify(await submit(readFields(shown, values), guard, abort.signal));
+      if (dialog.get() === form) element.current.close();
     } catch (error) {
-      if (error.kind === "would_discard")
-        setStatus({ losses: error.message.replaceAll(" in vhost '", " in tenant '"), values });
-      else setStatus({ error });
+      const problem = explainError(error, shown);
+      if (abort.signal.aborted && cancellable) notify("Canceled.");
+      else if (dialog.get() !== form) notify({ text: `“${title}” has failed.`, details: [problem.message] });
+      else if (error.kind === "would_discard") setStatus({ losses: problem.message, values });
+      else setStatus({ problem, lines: error.lines, isOutdated: error.status === 412 });
     }
   }
 
@@ -136,25 +127,48 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
   // The question is about the values that were sent. Neither Enter in a field nor a double click answers it.
   const asks = status.losses && status.values === values;
   const agree = (event) => event.detail < 2 && send(false);
+  const { problem } = status;
+  const isLocked = status.busy && !cancellable;
+  const offersReload = status.isOutdated && reload;
 
+  function change(field, value) {
+    setValues((all) => ({ ...all, [field.name]: value }));
+    if (problem?.field === field.name) setStatus({});
+    field.onChange?.(value);
+  }
   const input = (field) => html`
-    <${Field} key=${field.name} field=${field} value=${values[field.name]} values=${values} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`;
+    <${Field} key=${field.name} field=${field} value=${values[field.name]} values=${values}
+      problem=${problem?.field === field.name ? problem : null} onChange=${(value) => change(field, value)} />`;
 
   // Cancel precedes the action, so that it has the focus in a confirmation.
   return html`
-    <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => dialog.set(null)}>
+    <dialog ref=${element} aria-labelledby="dialog-title" closedby=${isLocked ? "none" : "closerequest"} onClose=${close}
+      onCancel=${(event) => isLocked && event.preventDefault()}>
       <form class="stack" onSubmit=${onSubmit}>
-        <h2 id="dialog-title">${title}</h2>
-        ${text && html`<p>${loads ? (loaded ?? "Checking what would be lost…") : text}</p>`}
+        <div>
+          <h2 id="dialog-title">${title}</h2>
+          ${tenant && html`<p class="dialog-tenant">Tenant <strong>${tenant}</strong></p>`}
+        </div>
+        ${text && html`<p>${loads ? (loaded ?? waiting) : text}</p>`}
         ${sectionsOf(shown).map(({ title, members }) =>
           title
             ? html`<fieldset key=${title}><legend>${title}</legend>${members.map(input)}</fieldset>`
             : input(members[0]),
         )}
-        ${status.error && html`<${Alert}>${status.error.message}<//>`}
-        ${asks && html`<${Alert} tone="warning">With this change, ${status.losses}. Continue?<//>`}
+        ${
+          problem &&
+          !problem.field &&
+          html`
+          <${InSight} key=${problem}>
+            ${problem.message}${offersReload && " Nothing was saved."}
+            ${status.lines && html`<ul>${status.lines.map((line) => html`<li>${line}</li>`)}</ul>`}
+          <//>`
+        }
+        ${asks && html`<${InSight} tone="warning">With this change, ${status.losses}. Continue?<//>`}
         <div class="actions">
-          <${Button} onClick=${() => element.current.close()}>Cancel<//>
+          ${status.busy && html`<span class="spinner-border spinner-border-sm" role="img" aria-label="Working" />`}
+          <${Button} disabled=${isLocked} onClick=${() => element.current.close()}>Cancel<//>
+          ${offersReload && html`<${Button} onClick=${reload}>Load the current values<//>`}
           ${
             asks
               ? html`<${Button} key="agree" variant="danger" onClick=${agree}>${action} anyway<//>`
