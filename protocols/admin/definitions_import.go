@@ -48,11 +48,15 @@ func (c *httpCaller) withDefinitions(vhost string, fn func(*definitions.File) er
 			"a body that is not JSON is limited to %d bytes; the command line converts a larger YAML file", maxYAML))
 	}
 
-	var f definitions.File
-	if raw, err = definitions.ToJSON(raw); err == nil {
-		err = c.Decode(raw, maxValues, &f)
+	if raw, err = definitions.ToJSON(raw); err != nil {
+		return err
 	}
-	if err != nil {
+	if err := definitions.CheckJSON(raw); err != nil {
+		return err
+	}
+
+	var f definitions.File
+	if err := c.Decode(raw, maxValues, &f); err != nil {
 		return err
 	}
 
@@ -95,8 +99,14 @@ func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 }
 
 func (c *httpCaller) importFile(req *api.ImportRequest, f *definitions.File) error {
+	var merge *definitions.Merge
+	if req.VHost != "" {
+		merge = f.Merge()
+	}
+
 	p := definitions.NewPlan(c.s.definitions, f)
 	report := p.Report()
+	report.Merge = merge
 	c.Audit(fields{
 		"vhosts":    len(f.VHosts),
 		"queues":    len(f.Queues),

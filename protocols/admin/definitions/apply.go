@@ -24,10 +24,17 @@ type Report struct {
 	Objects  map[string]int `json:"objects"` // by section: how many are, or would be, written
 	Problems []Problem      `json:"problems"`
 	Warnings []Problem      `json:"warnings,omitempty"` // unknown fields, and where the cluster will differ from the file
+	Merge    *Merge         `json:"merge,omitempty"`    // set if a file of several tenants is imported into one
 }
 
 // Refusal describes the problems as one error. It adds the warnings, because a misspelled field may be the cause.
-func (r *Report) Refusal() error { return describeProblems(slices.Concat(r.Problems, r.Warnings)) }
+func (r *Report) Refusal() error {
+	// Other warnings may explain a problem, as that of a misspelled field does. These describe an import that is not made.
+	warnings := slices.DeleteFunc(slices.Clone(r.Warnings), func(w Problem) bool {
+		return w.Reason == createdStopped || w.Reason == stoppedByImport
+	})
+	return describeProblems(slices.Concat(r.Problems, warnings))
+}
 
 // LogWarnings logs the warnings of an import that has been made.
 func (r *Report) LogWarnings(log zerolog.Logger) {

@@ -62,7 +62,7 @@ type File struct {
 // parseFile decodes a file in YAML or JSON. Errors: CodeInvalid.
 func parseFile(text []byte) (*File, error) {
 	text, err := ToJSON(text)
-	if err != nil {
+	if err := cmp.Or(err, CheckJSON(text)); err != nil {
 		return nil, err
 	}
 
@@ -92,12 +92,9 @@ func (f *File) UnmarshalJSON(b []byte) error {
 			continue
 		}
 
-		err := json.Unmarshal(f.sections[name], field(f, name).Addr().Interface())
-		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			wrong.Field = strings.TrimSuffix(name+"."+wrong.Field, ".")
-		}
-		if err != nil {
-			return err
+		section := field(f, name)
+		if err := json.Unmarshal(f.sections[name], section.Addr().Interface()); err != nil {
+			return explainSection(name, f.sections[name], section.Type(), err)
 		}
 	}
 
