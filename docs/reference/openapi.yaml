@@ -1066,6 +1066,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/ExchangeDetails'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putExchangesByVhostByName
@@ -1075,6 +1076,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ExchangeSettings'}}}}
       responses:
         "201": {description: Created}
@@ -1149,6 +1152,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/ExchangeLog'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putExchangesByVhostByNameLog
@@ -1162,6 +1166,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/ExchangeLogSettings'}}}
       responses:
@@ -1631,6 +1637,8 @@ paths:
       description: Needs the tag administrator. Refuses unknown input.
       parameters:
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -2293,6 +2301,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/Policy'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putOperatorPoliciesByVhostByName
@@ -2306,6 +2315,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
       responses:
         "201": {description: Created}
@@ -2458,11 +2469,16 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: redact
+          in: query
+          description: Gives an administrator REDACTED in place of the secrets too. A PUT with that value keeps them.
+          schema: {type: boolean}
         - {$ref: '#/components/parameters/columns'}
       responses:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/ShovelParameter'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putParametersShovelByVhostByName
@@ -2472,6 +2488,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ShovelSettings'}}}}
       responses:
         "201": {description: Created}
@@ -2595,6 +2613,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/Permission'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putPermissionsByVhostByUser
@@ -2608,6 +2627,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/PermissionSettings'}}}
@@ -2686,6 +2707,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/Policy'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putPoliciesByVhostByName
@@ -2699,6 +2721,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/PolicySettings'}}}}
       responses:
         "201": {description: Created}
@@ -2897,6 +2921,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueDetails'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putQueuesByVhostByName
@@ -2906,6 +2931,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/QueueSettings'}}}}
       responses:
         "201": {description: Created}
@@ -3088,6 +3115,10 @@ paths:
       summary: List quotas
       description: Needs the tag management. Refuses unknown input.
       parameters:
+        - name: with_users
+          in: query
+          description: Adds to a tenant's quotas those of users, which apply in every tenant.
+          schema: {type: boolean}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
         - {$ref: '#/components/parameters/name'}
@@ -3105,6 +3136,9 @@ paths:
       tags: [Quotas]
       summary: Set or remove quotas
       description: Needs the tag administrator. Refuses unknown input.
+      parameters:
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody:
         content:
           application/json:
@@ -3121,6 +3155,10 @@ paths:
       description: Needs the tag management. Refuses unknown input.
       parameters:
         - {$ref: '#/components/parameters/vhost'}
+        - name: with_users
+          in: query
+          description: Adds to a tenant's quotas those of users, which apply in every tenant.
+          schema: {type: boolean}
         - {$ref: '#/components/parameters/page'}
         - {$ref: '#/components/parameters/page_size'}
         - {$ref: '#/components/parameters/name'}
@@ -3172,6 +3210,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/Role'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putRolesByName
@@ -3180,6 +3219,8 @@ paths:
       description: Needs the tag administrator. Refuses unknown input.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/Role'}}}}
       responses:
@@ -3394,6 +3435,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/Route'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putRoutesByVhostByName
@@ -3403,6 +3445,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RouteSettings'}}}}
       responses:
         "201": {description: Created}
@@ -3454,6 +3498,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/RuleSet'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putRulesByVhostByUser
@@ -3467,6 +3512,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RuleSet'}}}}
       responses:
@@ -3785,6 +3832,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/TopicPermissionList'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putTopicPermissionsByVhostByUser
@@ -3798,6 +3846,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/TopicPermissionSettings'}}}
@@ -3895,6 +3945,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/TopicDetails'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putTopicsByVhostByName
@@ -3908,10 +3959,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
-        - name: If-None-Match
-          in: header
-          description: With *, the request fails if the topic exists.
-          schema: {type: string}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/TopicSettings'}}}}
       responses:
         "201": {description: Created}
@@ -3961,6 +4010,7 @@ paths:
           description: OK
           content:
             application/json: {schema: {type: array, items: {$ref: '#/components/schemas/TopicSetting'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putTopicsByVhostByNameConfig
@@ -3974,6 +4024,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody:
         content:
           application/json:
@@ -4144,6 +4196,20 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/LimitsList'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/user-limits/{user}/{name}:
+    get:
+      operationId: getUserLimitsByUserByName
+      tags: [Quotas]
+      summary: Get a user limit
+      description: Needs the tag monitoring. Refuses unknown input.
+      parameters:
+        - {name: user, in: path, required: true, schema: {type: string}}
+        - {name: name, in: path, required: true, schema: {type: string}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/LimitSettings'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
+        default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putUserLimitsByUserByName
       tags: [Quotas]
@@ -4152,6 +4218,8 @@ paths:
       parameters:
         - {name: user, in: path, required: true, schema: {type: string}}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/LimitSettings'}}}}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
     delete:
@@ -4226,6 +4294,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/User'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putUsersByUser
@@ -4234,6 +4303,8 @@ paths:
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/UserSettings'}}}}
       responses:
@@ -4402,6 +4473,20 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/LimitsList'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/vhost-limits/{vhost}/{name}:
+    get:
+      operationId: getVhostLimitsByVhostByName
+      tags: [Quotas]
+      summary: Get a tenant limit
+      description: Needs the tag management. Refuses unknown input.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - {name: name, in: path, required: true, schema: {type: string}}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/LimitSettings'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
+        default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putVhostLimitsByVhostByName
       tags: [Quotas]
@@ -4414,6 +4499,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/LimitSettings'}}}}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
     delete:
@@ -4465,6 +4552,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/VHost'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putVhostsByVhost
@@ -4477,6 +4565,8 @@ paths:
           description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/VHostSettings'}}}}
       responses:
         "201": {description: Created}
@@ -4764,6 +4854,16 @@ components:
       in: query
       description: Keeps the entries whose name contains this text.
       schema: {type: string}
+    If-Match:
+      name: If-Match
+      in: header
+      description: Answers 412 and changes nothing unless the object exists and has this ETag, which GET returns. * matches any.
+      schema: {type: array, items: {type: string}}
+    If-None-Match:
+      name: If-None-Match
+      in: header
+      description: With *, answers 412 and changes nothing if the object exists.
+      schema: {type: array, items: {type: string}}
     columns:
       name: columns
       in: query
@@ -4808,6 +4908,10 @@ components:
     Stops:
       description: With dry_run, the objects that the change would stop
       content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Owned'}}}}
+  headers:
+    ETag:
+      description: Covers the object's settings, but no counter or secret. A PUT takes it in If-Match.
+      schema: {type: string}
   schemas:
     ACL:
       type: object
@@ -5714,6 +5818,9 @@ components:
     ImportReport:
       type: object
       properties:
+        merge:
+          description: set if a file of several tenants is imported into one
+          allOf: [{$ref: '#/components/schemas/Merge'}]
         objects:
           type: object
           nullable: true
@@ -6105,6 +6212,15 @@ components:
         - allOf:
             - {$ref: '#/components/schemas/Page'}
             - {type: object, properties: {items: {type: array, items: {$ref: '#/components/schemas/Memory'}}}}
+    Merge:
+      type: object
+      properties:
+        tenants:
+          type: array
+          nullable: true
+          description: the file's tenants, whose objects all go into the one tenant
+          items: {type: string}
+        users: {type: integer, description: 'the file''s users, which are left out'}
     Message:
       type: object
       properties:
@@ -6864,6 +6980,9 @@ components:
       type: object
       properties:
         each_user: {type: boolean, x-omitempty: true}
+        etag:
+          type: string
+          description: for the header If-Match of a PUT that names only this quota
         limit: {type: integer, format: int64}
         name: {type: string}
         usage:

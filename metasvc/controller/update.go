@@ -54,8 +54,9 @@ func (tx *Tx) Outcome() (*catalog.State, error) {
 // read if it added no ops. It returns once every process with a lease has applied that revision.
 //
 // After a conflict fn runs again on a newer state, so it must have no side effects. It must not
-// call Update with a conflicting lock. At most one of its commands is applied. An error from fn
-// or from an op is returned unchanged. Nothing was changed unless the error is CodeUnknown.
+// call Update with a conflicting lock. At most one of its commands is applied. An error from fn,
+// from an op or from the context's [Precondition] is returned unchanged. Nothing was changed unless the
+// error is CodeUnknown.
 func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision uint64, err error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -72,8 +73,12 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 		return 0, err
 	}
 
+	precondition := preconditionOf(ctx)
 	for locked := false; ; {
 		tx := &Tx{State: c.State(), locks: lockSet{}}
+		if err := precondition.verify(tx.State); err != nil {
+			return 0, err
+		}
 		if err := fn(tx); err != nil {
 			return 0, err
 		}
@@ -98,6 +103,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 		case err != nil:
 			return 0, err
 		case res != nil:
+			precondition.noteCommit(tx)
 			return res.Revision, nil
 		case refused != nil:
 			if _, _, err := tx.State.Apply(tx.ops); err != nil { // not caused by a concurrent change

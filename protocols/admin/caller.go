@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -25,6 +26,8 @@ type caller struct {
 	s    *Server
 	ctx  context.Context // the request's, or that of a preview
 	user users.Account   // zero before the login
+
+	precondition *controller.Precondition // nil unless the request has conditions; see prepareConditional
 
 	refusalRecorded bool // see recordRefusal
 
@@ -86,6 +89,7 @@ func (c *caller) withConn(vhost string, fn func(*broker.Conn) error) error {
 	}
 	defer conn.Close()
 
+	conn.Require(c.precondition)
 	err = fn(conn)
 	c.noteUnanswered(conn.UnansweredSince(0))
 	return err

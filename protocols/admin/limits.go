@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -39,6 +40,22 @@ func listUserLimits(c *caller, req *api.UserPath) (*rest.Rows[api.Limits], error
 		return nil, rest.ErrNotFound
 	}
 	return limitRows(rows), nil
+}
+
+func getVHostLimit(c *caller, req *api.ObjectPath) (*api.LimitSettings, error) {
+	return c.limit(quota.Scope{Tenant: req.VHost}, req.Name)
+}
+
+func getUserLimit(c *caller, req *api.UserLimitPath) (*api.LimitSettings, error) {
+	return c.limit(quota.Scope{User: req.User}, req.Name)
+}
+
+func (c *caller) limit(scope quota.Scope, name string) (*api.LimitSettings, error) {
+	value, ok := quota.SetIn(c.s.broker.View.State(), scope)[name]
+	if !ok {
+		return nil, rest.ErrNotFound
+	}
+	return &api.LimitSettings{Value: &value}, nil
 }
 
 // quotaChange returns the new quotas of a virtual host or user given the old quotas.

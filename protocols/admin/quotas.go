@@ -19,11 +19,11 @@ import (
 
 // listQuotas lists quotas with their usage. Users without the monitoring tag see only the quotas that may apply to
 // them.
-func listQuotas(c *caller, req *api.TenantPath) (*rest.Rows[api.Quota], error) {
+func listQuotas(c *caller, req *api.ListQuotasRequest) (*rest.Rows[api.Quota], error) {
 	vhosts := c.selectedVHosts(req.VHost)
 	monitors := c.hasRole(api.RoleMonitoring)
 	rows := c.s.broker.Quotas.List(c.ctx, func(s quota.Scope) bool {
-		if s.Tenant != "" || req.VHost != "" {
+		if s.Tenant != "" || (req.VHost != "" && !req.WithUsers) {
 			return slices.Contains(vhosts, s.Tenant)
 		}
 		return monitors || s.EachUser || s.User == c.user.Name
@@ -32,6 +32,7 @@ func listQuotas(c *caller, req *api.TenantPath) (*rest.Rows[api.Quota], error) {
 	name := func(q *quota.Quota) string { return q.Tenant + q.User + " " + q.Name }
 	return rest.List(rows, name, func(q *quota.Quota) api.Quota {
 		info := api.Quota{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
+		info.ETag = quotaVersion(q.Scope, q.Name, q.Limit, true).ETag()
 		if q.Usage >= 0 {
 			info.Usage = &q.Usage
 		}

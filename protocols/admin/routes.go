@@ -25,6 +25,7 @@ func (s *Server) newRouter() *rest.Router[*caller] {
 		Authorize: func(c *caller, w http.ResponseWriter, r *http.Request) error {
 			return (&httpCaller{c, w, r}).authorize()
 		},
+		Prepare:  prepareConditional,
 		Preview:  previewStops,
 		Failed:   (*caller).recordFailure,
 		Remote:   remoteOf,
@@ -217,9 +218,11 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.Handle(r, api.PutQuotas, putQuotas)
 	rest.HandleList(r, api.ListMemory, listMemory)
 	rest.HandleList(r, api.ListVHostLimits, listVHostLimits)
+	rest.Handle(r, api.GetVHostLimit, getVHostLimit)
 	rest.Handle(r, api.PutVHostLimit, putVHostLimit)
 	rest.Handle(r, api.DeleteVHostLimit, deleteVHostLimit)
 	rest.HandleList(r, api.ListUserLimits, listUserLimits)
+	rest.Handle(r, api.GetUserLimit, getUserLimit)
 	rest.Handle(r, api.PutUserLimit, putUserLimit)
 	rest.Handle(r, api.DeleteUserLimit, deleteUserLimit)
 

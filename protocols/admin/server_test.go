@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/problem"
 	"github.com/trivium-mq/trivium/protocols/bridge"
+	"github.com/trivium-mq/trivium/protocols/bridge/remote"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -73,7 +74,7 @@ func (n *testNode) setReady(err error) { n.notReady.Store(&err) }
 // start serves the API of a new broker. replace may swap parts of the backend for fakes.
 func start(t testing.TB, replace ...func(*backend)) *testNode {
 	t.Helper()
-	bridges := bridge.New(bridge.Config{})
+	bridges := bridge.New(bridge.Config{Remote: remote.Dialer{}})
 	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop(), Bridges: bridges})
 	if err != nil {
 		t.Fatal(err)

@@ -40,10 +40,13 @@ func listParameters(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.Shov
 	return listShovelParameters(c, &api.TenantPath{})
 }
 
-func getShovelParameter(c *caller, req *api.ObjectPath) (*definitions.ShovelParameter, error) {
+func getShovelParameter(c *caller, req *api.GetShovelParameterRequest) (*definitions.ShovelParameter, error) {
 	spec, ok := c.s.bridges.Shovels.Get(req.VHost, req.Name)
 	if !ok || spec.Parameters == nil {
 		return nil, rest.ErrNotFound
+	}
+	if req.Redact {
+		return new(definitions.DescribeShovel(spec, spec.Tenant)), nil
 	}
 	return new(c.readBack(spec)), nil
 }

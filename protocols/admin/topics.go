@@ -115,7 +115,7 @@ func putTopic(c *caller, req *api.PutTopicRequest) (api.PutResult, error) {
 	created := true
 	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
 		_, err := conn.CreateTopic(c.ctx, spec)
-		if kernel.CodeOf(err) != kernel.CodeExists || req.IfNoneMatch == "*" {
+		if kernel.CodeOf(err) != kernel.CodeExists {
 			return err
 		}
 

@@ -73,6 +73,7 @@ var examples = map[string][]string{
 	"shovel describe":        {"shovel describe orders"},
 	"shovel start":           {"shovel start orders"},
 	"shovel stop":            {"shovel stop orders"},
+	"tenant alter":           {"tenant alter shop --description 'The web shop'"},
 	"tenant create":          {"tenant create shop --default-queue-type quorum"},
 	"tenant delete":          {"tenant delete shop"},
 	"tenant purge-delayed":   {"tenant purge-delayed shop"},

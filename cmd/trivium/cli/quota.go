@@ -119,7 +119,7 @@ func parseQuotas(args []string) (map[string]*int64, error) {
 
 func (a *app) listQuotas(c *client, _ []string) error {
 	var rows rawList
-	if err := c.Do(api.ListQuotas.Call(a.listedTenant()), &rows); err != nil {
+	if err := c.Do(api.ListQuotas.Call(api.ListQuotasRequest{TenantPath: a.listedTenant()}), &rows); err != nil {
 		return err
 	}
 	rows = sortRows(rows, a.list.sortField) // before the figures become text

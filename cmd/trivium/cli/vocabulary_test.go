@@ -43,7 +43,7 @@ var actions = map[string]string{
 	"role":           "tags",
 	"rule":           "allow deny test",
 	"shovel":         "start stop",
-	"tenant":         "purge-delayed",
+	"tenant":         "alter purge-delayed",
 	"tiered-storage": "relocate status",
 	"topic":          "alter delete-settled receive-mqtt replay search",
 	"transaction":    "abort",

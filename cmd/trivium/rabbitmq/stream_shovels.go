@@ -55,7 +55,8 @@ func (m *migration) adaptStreamShovels(file definitionsFile) error {
 // keeps its value, which may be empty, because the operator may have changed it.
 func (m *migration) chooseForHistory(spec *shovel.Spec) (shovel.Migrated, error) {
 	var stored struct{ Value definition }
-	err := m.c.Do(api.GetShovelParameter.Call(api.ObjectPath{VHost: spec.Tenant, Name: spec.Name}), &stored)
+	at := api.ObjectPath{VHost: spec.Tenant, Name: spec.Name}
+	err := m.c.Do(api.GetShovelParameter.Call(api.GetShovelParameterRequest{ObjectPath: at}), &stored)
 	if !apiclient.IsNotFound(err) {
 		return shovel.Migrated(stored.Value.text(keyMigrated)), err
 	}

@@ -440,8 +440,8 @@ func TestPutSetsRetentionOfExistingTopic(t *testing.T) {
 	}
 
 	status, _ := shared.API().With("If-None-Match", "*").Call(t, http.MethodPut, "topics/%2F/"+topic, `{"retention_ms":1}`)
-	if got := retention(t, topic); status != http.StatusBadRequest || got >= 0 {
-		t.Errorf("PUT with If-None-Match: got status %d and retention %v, want 400 and unlimited", status, got)
+	if got := retention(t, topic); status != http.StatusPreconditionFailed || got >= 0 {
+		t.Errorf("PUT with If-None-Match: got status %d and retention %v, want 412 and unlimited", status, got)
 	}
 }
 

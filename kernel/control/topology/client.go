@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
 // closeTimeout is how long Close waits for the deletion of exclusive queues before it leaves it
@@ -40,6 +41,8 @@ type Client struct {
 
 	ignoresTopicDenials bool   // see IgnoreTopicDenials
 	shovel, shovelGroup string // see ActForShovel
+
+	precondition *controller.Precondition // see Require
 
 	done      chan struct{} // closed by BeginClose
 	closeOnce sync.Once
@@ -152,6 +155,9 @@ func (c *Client) Counters() *kernel.TrafficCounters { return c.counters }
 // Done returns a channel that is closed by BeginClose.
 func (c *Client) Done() <-chan struct{} { return c.done }
 
+// Require makes the client's changes depend on p, which may be nil. Call it before the client is used.
+func (c *Client) Require(p *controller.Precondition) { c.precondition = p }
+
 // call runs a change, repeating it while it returns errClosed. Close waits for it.
 func (c *Client) call(fn func(context.Context) error) error {
 	c.mu.Lock()
@@ -164,6 +170,7 @@ func (c *Client) call(fn func(context.Context) error) error {
 	defer c.calls.Done()
 	ctx, cancel := c.s.changeContext()
 	defer cancel()
+	ctx = controller.WithPrecondition(ctx, c.precondition)
 	return c.s.retry(ctx, func() error { return fn(ctx) })
 }
 

@@ -52,7 +52,7 @@ func (m *Meter) resolve(now time.Time) {
 	if limit, by, ok := m.s.OfUser(id.Tenant, id.User, kernel.QuotaConsumeByteRate); ok {
 		add(by, limit)
 	}
-	if limit, ok := quotasOf(m.s.cfg.View.State(), Scope{Tenant: id.Tenant}).Limit(kernel.QuotaConsumeByteRate); ok {
+	if limit, ok := SetIn(m.s.cfg.View.State(), Scope{Tenant: id.Tenant}).Limit(kernel.QuotaConsumeByteRate); ok {
 		add(Subject{Tenant: id.Tenant}, limit)
 	}
 }

@@ -70,8 +70,8 @@ func (s Scope) Check(q kernel.Quotas) error {
 
 const maxExternalName = 1024
 
-// quotasOf returns the quotas that are set for a scope.
-func quotasOf(state *catalog.State, scope Scope) kernel.Quotas {
+// SetIn returns the quotas that are set for a scope. The result must not be modified.
+func SetIn(state *catalog.State, scope Scope) kernel.Quotas {
 	switch {
 	case scope.inTable():
 		value, _ := state.Value(scope.key())
@@ -125,7 +125,7 @@ func (s *Service) OfUser(tenant, user, name string) (limit int64, by Subject, ok
 	}
 	state := s.cfg.View.State()
 	for _, scope := range [...]Scope{{User: user}, {Tenant: tenant, EachUser: true}, {EachUser: true}} {
-		if limit, set := quotasOf(state, scope)[name]; set {
+		if limit, set := SetIn(state, scope)[name]; set {
 			return limit, Subject{Tenant: scope.Tenant, User: user}, limit >= 0
 		}
 	}
@@ -162,7 +162,7 @@ func (s *Service) Set(ctx context.Context, scope Scope, change func(kernel.Quota
 			}
 		}
 
-		quotas := change(quotasOf(tx.State, scope))
+		quotas := change(SetIn(tx.State, scope))
 		if err := scope.Check(quotas); err != nil {
 			return err
 		}

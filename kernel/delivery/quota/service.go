@@ -163,7 +163,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	}
 
 	for _, scope := range scopes {
-		if quotasOf(after, scope).HasRate() {
+		if SetIn(after, scope).HasRate() {
 			s.withRate[scope] = struct{}{}
 		} else {
 			delete(s.withRate, scope)

@@ -30,6 +30,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteExchange = declare[DeleteExchangeRequest, NoContent](sectionExchanges, Declaration{
@@ -56,6 +58,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Conditional: true,
 	})
 
 	DeleteExchangeLog = declare[ObjectPath, NoContent](sectionExchanges, Declaration{

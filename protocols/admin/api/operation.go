@@ -36,6 +36,8 @@ type Declaration struct {
 	// Lenient ignores unknown fields and parameters, unless they resemble a dry run. It is for the operations that
 	// RabbitMQ has too, because its tools send more than they need, and for those that probes and scrapers call.
 	Lenient bool
+	// Conditional is set for a PUT that takes [Preconditions]. A GET at the same route then returns an ETag.
+	Conditional bool
 	// Columns lets the parameter columns select fields of the response, as it does for every List.
 	Columns bool
 	// Unmetered exempts a request from the initial memory reservation, so that it never waits for other requests to

@@ -47,6 +47,8 @@ var (
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeletePermission = declare[TenantUserPath, NoContent](sectionAccess, Declaration{
@@ -101,6 +103,8 @@ var (
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteTopicPermissions = declare[TopicPermissionPath, NoContent](sectionAccess, Declaration{

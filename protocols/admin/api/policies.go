@@ -30,6 +30,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeletePolicy = declare[DeletePolicyRequest, NoContent](sectionQueues, Declaration{
@@ -67,6 +69,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteOperatorPolicy = declare[DeletePolicyRequest, NoContent](sectionQueues, Declaration{

@@ -38,6 +38,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteQueue = declare[DeleteQueueRequest, NoContent](sectionQueues, Declaration{

@@ -7,7 +7,7 @@ import (
 
 // The operations for quotas, which RabbitMQ calls limits.
 var (
-	ListQuotas = declare[TenantPath, List[Quota]](sectionQuotas, Declaration{
+	ListQuotas = declare[ListQuotasRequest, List[Quota]](sectionQuotas, Declaration{
 		Route:   "GET /api/quotas[/{vhost}]",
 		Summary: "List quotas",
 		Role:    RoleManagement,
@@ -20,6 +20,8 @@ var (
 		Summary: "Set or remove quotas",
 		Role:    RoleAdministrator,
 		Audit:   AuditChange,
+
+		Conditional: true,
 	})
 
 	ListMemory = declare[TenantPath, List[Memory]](sectionQuotas, Declaration{
@@ -39,6 +41,14 @@ var (
 		Lenient: true,
 	})
 
+	GetVHostLimit = declare[ObjectPath, *LimitSettings](sectionQuotas, Declaration{
+		Route:   "GET /api/vhost-limits/{vhost}/{name}",
+		Summary: "Get a tenant limit",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+
 	PutVHostLimit = declare[PutVHostLimitRequest, NoContent](sectionQuotas, Declaration{
 		Route:   "PUT /api/vhost-limits/{vhost}/{name}",
 		Summary: "Create or change a tenant limit",
@@ -46,6 +56,8 @@ var (
 		Tenant:  AnyTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteVHostLimit = declare[ObjectPath, NoContent](sectionQuotas, Declaration{
@@ -65,12 +77,21 @@ var (
 		Lenient: true,
 	})
 
+	GetUserLimit = declare[UserLimitPath, *LimitSettings](sectionQuotas, Declaration{
+		Route:   "GET /api/user-limits/{user}/{name}",
+		Summary: "Get a user limit",
+		Role:    RoleMonitoring,
+		Audit:   NotAudited,
+	})
+
 	PutUserLimit = declare[PutUserLimitRequest, NoContent](sectionQuotas, Declaration{
 		Route:   "PUT /api/user-limits/{user}/{name}",
 		Summary: "Create or change a user limit",
 		Role:    RoleAdministrator,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteUserLimit = declare[UserLimitPath, NoContent](sectionQuotas, Declaration{
@@ -81,6 +102,12 @@ var (
 		Lenient: true,
 	})
 )
+
+// ListQuotasRequest lists the quotas of one tenant, or all quotas.
+type ListQuotasRequest struct {
+	TenantPath
+	WithUsers bool `query:"with_users"` // Adds to a tenant's quotas those of users, which apply in every tenant.
+}
 
 // PutQuotasRequest sets and removes quotas.
 type PutQuotasRequest struct {
@@ -123,6 +150,7 @@ type Quota struct {
 	Name  string `json:"name"`
 	Limit int64  `json:"limit"`
 	Usage *int64 `json:"usage"` // null for a quota that applies to each user separately
+	ETag  string `json:"etag"`  // for the header If-Match of a PUT that names only this quota
 }
 
 // Memory is the memory of a virtual host on the node where it holds the most, in bytes.

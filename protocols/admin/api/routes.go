@@ -27,6 +27,8 @@ var (
 		Role:    RolePolicymaker,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Conditional: true,
 	})
 
 	DeleteRoute = declare[ObjectPath, NoContent](sectionShovels, Declaration{

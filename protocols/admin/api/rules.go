@@ -60,6 +60,8 @@ var (
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
 		MaxBody: rulesBody,
+
+		Conditional: true,
 	})
 
 	AddRules = declare[RulesRequest, NoContent](sectionAccess, Declaration{

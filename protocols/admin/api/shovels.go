@@ -27,7 +27,7 @@ var (
 		Lenient: true,
 	})
 
-	GetShovelParameter = declare[ObjectPath, *definitions.ShovelParameter](sectionShovels, Declaration{
+	GetShovelParameter = declare[GetShovelParameterRequest, *definitions.ShovelParameter](sectionShovels, Declaration{
 		Route:   "GET /api/parameters/shovel/{vhost}/{name}",
 		Summary: "Get the settings of a shovel",
 		Role:    RolePolicymaker,
@@ -45,6 +45,8 @@ var (
 		Tenant:      OwnTenant,
 		Audit:       AuditChange,
 		Lenient:     true,
+
+		Conditional: true,
 	})
 
 	DeleteShovelParameter = declare[ObjectPath, NoContent](sectionShovels, Declaration{
@@ -150,6 +152,12 @@ const shovelValueDescription = "Another broker or a webhook needs the tag admini
 	"The value has the keys of RabbitMQ's dynamic shovels, and src-filter, which is a MessageFilter. " +
 	"A webhook has an http or https dest-uri, and may have dest-secret, dest-headers, dest-concurrency, " +
 	"dest-max-attempts, dest-timeout, dest-cacertfile, dest-certfile and dest-keyfile."
+
+// GetShovelParameterRequest reads the settings of a shovel.
+type GetShovelParameterRequest struct {
+	ObjectPath
+	Redact bool `query:"redact"` // Gives an administrator REDACTED in place of the secrets too. A PUT with that value keeps them.
+}
 
 // PutShovelRequest creates or replaces a shovel.
 type PutShovelRequest struct {

@@ -29,6 +29,8 @@ var (
 		Tenant:  AnyTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteVHost = declare[TenantPath, NoContent](sectionAccess, Declaration{

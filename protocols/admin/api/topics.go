@@ -31,6 +31,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Conditional: true,
 	})
 
 	DeleteTopic = declare[ObjectPath, NoContent](sectionQueues, Declaration{
@@ -55,6 +57,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Conditional: true,
 	})
 
 	ReceiveMQTT = declare[ObjectPath, NoContent](sectionQueues, Declaration{
@@ -87,8 +91,7 @@ var (
 type PutTopicRequest struct {
 	ObjectPath
 	LossGuard
-	IfNoneMatch string `header:"If-None-Match"` // With *, the request fails if the topic exists.
-	Body        TopicSettings
+	Body TopicSettings
 }
 
 // TopicSettings is the body of a PutTopicRequest. It takes a topic as definitions describe it.

@@ -42,6 +42,8 @@ var (
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
 		Lenient: true,
+
+		Conditional: true,
 	})
 
 	DeleteUser = declare[UserPath, NoContent](sectionAccess, Declaration{
@@ -90,6 +92,8 @@ var (
 		Role:    RoleAdministrator,
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
+
+		Conditional: true,
 	})
 
 	PatchRole = declare[PatchRoleRequest, NoContent](sectionAccess, Declaration{
@@ -130,6 +134,8 @@ var (
 		Role:    RoleAdministrator,
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
+
+		Conditional: true,
 	})
 
 	RestoreIdentity = declare[UserPath, NoContent](sectionAccess, Declaration{

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/url"
@@ -25,7 +26,7 @@ func (q *Request) decode(request reflect.Value) (listsStops bool, err error) {
 		}
 	}
 
-	if err := q.refuseUnknownParameters(query); err != nil {
+	if err := cmp.Or(q.refuseUnknownParameters(query), q.refusePreconditions()); err != nil {
 		return false, err
 	}
 	if err := q.setParameters(request, q.route.parameters, query); err != nil {
@@ -80,7 +81,7 @@ func (q *Request) setParameters(request reflect.Value, parameters []api.Paramete
 		var values []string
 		switch p.In {
 		case api.InPath:
-			if value, ok := q.pathParameter(p.Name); ok {
+			if value, ok := q.PathParameter(p.Name); ok {
 				values = []string{value}
 			}
 		case api.InQuery:

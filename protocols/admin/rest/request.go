@@ -61,9 +61,10 @@ func (q *Request) Local() net.Addr {
 }
 
 // Tenant returns the tenant that the path names, if it names one.
-func (q *Request) Tenant() (name string, ok bool) { return q.pathParameter(api.TenantParameter) }
+func (q *Request) Tenant() (name string, ok bool) { return q.PathParameter(api.TenantParameter) }
 
-func (q *Request) pathParameter(name string) (value string, ok bool) {
+// PathParameter returns the decoded value of a parameter, if the path has it.
+func (q *Request) PathParameter(name string) (value string, ok bool) {
 	i := slices.Index(q.route.segments, "{"+name+"}")
 	if i < 0 {
 		return "", false

@@ -6,7 +6,7 @@
 //  2. Config.Authorize logs the client in, and checks its role and its tenant.
 //  3. The request waits for its share of the memory budget.
 //  4. Its parameters and its body are decoded. What the operation does not take is refused.
-//  5. The handler runs, or is previewed if the request asks for a dry run.
+//  5. Config.Prepare checks its preconditions. The handler runs, or is previewed if the request asks for a dry run.
 //  6. The response is encoded, and the audit log gets an entry.
 package rest
 
@@ -38,6 +38,8 @@ type Config[C any] struct {
 	NewCaller func(*Request) C
 	// Authorize decides whether the client may call the request's operation. It must call Request.SetUser after a login.
 	Authorize func(c C, w http.ResponseWriter, r *http.Request) error
+	// Prepare is called before the handler, with a pointer to the decoded request. It may be nil.
+	Prepare func(c C, request any) error
 	// Preview calls change with a caller whose changes are only checked, and returns what they would stop.
 	Preview func(c C, change func(C) error) (*Rows[api.Owned], error)
 	// Failed is called with the error of a failed request, before the response is sent.
@@ -83,10 +85,11 @@ type endpoint[C any] struct {
 type route struct {
 	operation  *api.Declaration
 	segments   []string
-	parameters []api.Parameter // of the request type
-	options    []api.Parameter // of api.ListOptions that the operation takes
-	readBack   reflect.Type    // for a PUT, the response of GET at its path; may be nil
-	largest    atomic.Int64    // the most memory that a response has needed
+	parameters []api.Parameter  // of the request type
+	options    []api.Parameter  // of api.ListOptions that the operation takes
+	readBack   reflect.Type     // for a PUT, the response of GET at its path; may be nil
+	put        *api.Declaration // see api.Declaration.ConditionalPut
+	largest    atomic.Int64     // the most memory that a response has needed
 }
 
 // NewRouter returns a Router without operations.
@@ -138,6 +141,7 @@ func (router *Router[C]) add(d *api.Declaration, handle func(C, *Request, any) (
 				segments:   res.segments,
 				parameters: api.Parameters(d.Request),
 				options:    api.Parameters(d.Options()),
+				put:        d.ConditionalPut(),
 			},
 			handle: handle,
 		}
@@ -276,6 +280,11 @@ func (router *Router[C]) run(c C, q *Request, e *endpoint[C]) error {
 	if err != nil {
 		return err
 	}
+	if router.cfg.Prepare != nil {
+		if err := router.cfg.Prepare(c, request.Interface()); err != nil {
+			return err
+		}
+	}
 	if listsStops {
 		return router.preview(c, q, e, request.Interface())
 	}
@@ -311,5 +320,6 @@ func (router *Router[C]) refuse(q *Request, err error) {
 	if e.Status == http.StatusUnauthorized {
 		q.w.Header().Set("WWW-Authenticate", fmt.Sprintf("Basic realm=%q", router.cfg.Realm))
 	}
+	q.w.Header().Del(api.ETagHeader)
 	q.refuse(e)
 }

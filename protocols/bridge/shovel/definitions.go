@@ -40,7 +40,8 @@ func decodeSpec(value []byte) (*Spec, bool) {
 	return spec, json.Unmarshal(value, spec) == nil
 }
 
-func specIn(state *catalog.State, tenant, name string) (*Spec, bool) {
+// SpecIn returns the shovel that a state of the catalog has under a name.
+func SpecIn(state *catalog.State, tenant, name string) (*Spec, bool) {
 	value, ok := state.Value(topology.ShovelKey(tenant, name))
 	if !ok {
 		return nil, false
@@ -96,7 +97,7 @@ func (s *Service) List(tenant string) []*Spec {
 
 // Get returns a shovel.
 func (s *Service) Get(tenant, name string) (*Spec, bool) {
-	return specIn(s.cfg.View.State(), tenant, name)
+	return SpecIn(s.cfg.View.State(), tenant, name)
 }
 
 // SourceQueue is a queue or share group of this cluster that a shovel reads.
@@ -136,7 +137,7 @@ func (s *Service) change(
 			return topology.NoTenant(tenant)
 		}
 
-		old, _ = specIn(tx.State, tenant, name)
+		old, _ = SpecIn(tx.State, tenant, name)
 		if next, err = edit(tx, collect, old); err != nil || next == old {
 			return err
 		}

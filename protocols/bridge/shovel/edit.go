@@ -64,7 +64,7 @@ func (s *Spec) inherit(old *Spec) {
 // which the shovel collects, or the name of that queue is taken.
 func CheckSource(state *catalog.State, next *Spec) error {
 	e := &next.Source
-	if old, ok := specIn(state, next.Tenant, next.Name); ok && old.Source.CollectsHere() {
+	if old, ok := SpecIn(state, next.Tenant, next.Name); ok && old.Source.CollectsHere() {
 		_, queue := findSource(state, old)
 		keepsQueue := e.CollectsHere() && e.Tenant == old.Source.Tenant
 		if !keepsQueue && (old.Result == nil || queue != nil) {

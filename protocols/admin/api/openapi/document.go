@@ -50,6 +50,10 @@ func newDocument(root string) (*openapi3.T, error) {
 	failure := doc.response("The request has failed. http.md lists the status codes.", jsonType, reflect.TypeFor[api.Error]())
 	stops := doc.response("With dry_run, the objects that the change would stop", jsonType, reflect.TypeFor[[]api.Owned]())
 	doc.Components.Responses = openapi3.ResponseBodies{"Error": failure, "Stops": stops}
+	doc.Components.Headers = openapi3.Headers{api.ETagHeader: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
+		Description: "Covers the object's settings, but no counter or secret. A PUT takes it in If-Match.",
+		Schema:      openapi3.NewStringSchema().NewRef(),
+	}}}}
 
 	for _, d := range api.Declarations() {
 		if doc.Tags.Get(string(d.Section)) == nil {
@@ -129,6 +133,12 @@ func (doc *document) parameters(d *api.Declaration, path string) (list openapi3.
 	for _, p := range api.Parameters(d.Options()) {
 		list = append(list, doc.shared(doc.parameter(d.Options(), p)))
 	}
+	if d.Conditional {
+		headers := reflect.TypeFor[api.Preconditions]()
+		for _, p := range api.Parameters(headers) {
+			list = append(list, doc.shared(doc.parameter(headers, p)))
+		}
+	}
 	if d.DryRun == api.ListsStops {
 		p := openapi3.NewQueryParameter(api.DryRunParameter).WithSchema(openapi3.NewBoolSchema())
 		list = append(list, doc.shared(p.WithDescription("Changes nothing, and lists what the change would stop.")))
@@ -196,6 +206,9 @@ func (doc *document) responses(d *api.Declaration) *openapi3.Responses {
 		}
 		if d.Item() != nil {
 			response.Value.WithJSONSchemaRef(doc.schemas.listOf(d.Item()))
+		}
+		if d.ConditionalPut() != nil {
+			response.Value.Headers = openapi3.Headers{api.ETagHeader: {Ref: "#/components/headers/" + api.ETagHeader}}
 		}
 		responses.Set(strconv.Itoa(status), response)
 	}
