@@ -75,7 +75,7 @@ func switchToStandby(t *testing.T, c *harness.Cluster) {
 // printed them. The default delivery limit keeps such a job, and a limit that was set discards it.
 func (s *site) wantNoDeliveryLimitReached() {
 	for i, n := range s.nodes {
-		problems, err := n.API().Problems()
+		problems, err := n.API().As(harness.ClusterUser, harness.ClusterPassword).Problems()
 		harness.Must(s.t, err)
 		for _, p := range problems {
 			if p.Kind == "failing_messages" {
