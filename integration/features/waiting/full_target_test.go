@@ -42,12 +42,19 @@ func TestExpiredMessageHoldsBackNoLaterOneOfItsKey(t *testing.T) {
 		s.declare("expired", roomForTen)
 		s.publish("", "expired", 10, nil)
 		s.declare("ordered", amqp.Table{"x-order-by": "key", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "expired"})
-		harness.PublishConfirmed(t, s.ch, "", "ordered", amqp.Publishing{Expiration: "1", DeliveryMode: amqp.Persistent})
-		s.await("ordered", backlog{})
+		key := amqp.Table{"x-kafka-key": "device"}
+		expiring := amqp.Publishing{Headers: key, Body: []byte("expired"), Expiration: "1", DeliveryMode: amqp.Persistent}
+		harness.PublishConfirmed(t, s.ch, "", "ordered", expiring)
+		s.await("ordered", backlog{Unacked: 1})
 
-		s.publish("", "ordered", 5, nil)
-
+		s.publish("", "ordered", 5, key)
 		s.drain("ordered", 5)
+		s.changeLeader("ordered")
+		s.publish("", "ordered", 5, key)
+		s.drain("ordered", 5)
+
+		s.drain("expired", 10+1)
+		s.await("ordered", backlog{})
 	})
 }
 

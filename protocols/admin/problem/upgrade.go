@@ -17,6 +17,7 @@ var waitingRules = map[version.Number][]string{
 		"a period cannot be replayed, and a dead letter loses its MQTT topic and its record key",
 		"a quorum queue discards a message at its default delivery limit, unless a target takes its dead letter",
 		"waiting dead letters are dropped when their queue loses its dead-letter exchange",
+		"an expired message of a queue with order by key is dropped if the target of its dead letter is full",
 		"Kafka consumers get x-deduplication-id under that name, so a message with a copy of it may be dropped",
 	},
 }
