@@ -20,8 +20,9 @@ import (
 // Its installation is simple and never changes, and its clients send hundreds of messages through small limits at once.
 //
 // Devices publish over MQTT. The receivers are MQTT subscribers, and consumers of the other protocols that have a queue
-// each. Nothing fails, so the laws are simple: every receiver gets each message with QoS 1 or 2, unchanged and in order,
-// and no client gets an error. Before that, a backend sends commands to single devices; see fleet_commands_test.go.
+// each. In a cluster, each leader is moved away and back meanwhile. Nothing fails, so the laws are simple: every receiver
+// gets each message with QoS 1 or 2, unchanged and in order, and no client gets an error. Before that, a backend sends
+// commands to single devices; see fleet_commands_test.go.
 
 // The MQTT topics of a fleet.
 const (
@@ -96,8 +97,8 @@ type fleetRun struct {
 
 	subscribed        sync.WaitGroup // the receivers that have not subscribed yet
 	publishing        chan struct{}  // closed when the devices begin
-	unfinishedDevices atomic.Int64
-	handled           atomic.Int64 // messages that a device has sent, or that were new to a receiver
+	unfinishedDevices atomic.Int64   // the move of the leaders counts as one, so that paused receivers have a backlog during it
+	handled           atomic.Int64   // messages that a device has sent, or that were new to a receiver
 }
 
 // run returns the first violation, or nil. A crash of a node also fails t.
@@ -138,8 +139,14 @@ func (r *fleetRun) runClients() {
 	}
 
 	r.subscribed.Wait()
-	r.unfinishedDevices.Store(int64(len(r.devices)))
+	r.unfinishedDevices.Store(int64(len(r.devices)) + 1)
 	close(r.publishing)
+	clients.Go(func() {
+		defer r.unfinishedDevices.Add(-1)
+		if r.nodes > 1 {
+			r.check("the operator", moveLeadersAwayAndBack(r.cluster, r.cluster.Nodes[0]))
+		}
+	})
 	for _, d := range r.devices {
 		clients.Go(func() {
 			defer r.unfinishedDevices.Add(-1)

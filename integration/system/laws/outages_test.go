@@ -74,16 +74,20 @@ func (g *generator) moveLeaders() {
 }
 
 func (r *run) moveLeaders(s *step) outcome {
-	at := r.node(s.node)
+	return failure(unknown, moveLeadersAwayAndBack(r.cluster, r.node(s.node)))
+}
+
+// moveLeadersAwayAndBack does so for each group that the node at knows, and stops at the first error.
+func moveLeadersAwayAndBack(cluster *harness.Cluster, at *harness.Node) error {
 	status, err := at.Status()
 	for _, group := range status.Groups {
-		leader, lookUpErr := r.cluster.GroupLeader(group.Group, harness.Timeout)
+		leader, lookUpErr := cluster.GroupLeader(group.Group, harness.Timeout)
 		if err = cmp.Or(err, lookUpErr); err != nil {
 			break
 		}
 
-		next := r.node(slices.Index(r.cluster.Nodes, leader) + 1)
+		next := cluster.Nodes[(slices.Index(cluster.Nodes, leader)+1)%len(cluster.Nodes)]
 		err = cmp.Or(next.LeadGroup(group.Group), leader.LeadGroup(group.Group))
 	}
-	return failure(unknown, err)
+	return err
 }
