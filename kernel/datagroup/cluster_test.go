@@ -95,6 +95,8 @@ func (c *testCluster) Locate(l kernel.Location) (string, bool) {
 	return c.leaders[l], c.ended[l]
 }
 
+func (*testCluster) WillServe(kernel.Location) bool { return false }
+
 func (c *testCluster) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

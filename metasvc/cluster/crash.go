@@ -2,11 +2,13 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"net"
 	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // A silent process may still be using its leases, so the other nodes normally wait until those have run out. They need
@@ -94,12 +96,13 @@ func (d *crashDetector) examine(who Identity) {
 	mgr := d.node
 
 	// The terms are read before the dial, so that none of them can belong to a later process of that node.
-	terms := map[*Replica]uint64{}
+	terms := map[*raftgroup.Group]uint64{}
 	for _, replica := range mgr.openReplicas() {
 		if l := leaderOf(&replica, mgr.Self().Raft); l.raft == who.Raft {
-			terms[&replica] = l.term
+			terms[replica.Raft] = l.term
 		}
 	}
+	mgr.connectToSuccessors(who.Raft, maps.Keys(terms))
 
 	ctx, withdraw := context.WithCancel(mgr.ctx)
 	defer withdraw()
@@ -111,8 +114,8 @@ func (d *crashDetector) examine(who Identity) {
 	mgr.cfg.Leaders.Notify() // wakes the controller
 
 	var elections sync.WaitGroup
-	for replica, term := range terms {
-		elections.Go(func() { replica.Raft.ReplaceCrashed(ctx, who.Raft, term) })
+	for group, term := range terms {
+		elections.Go(func() { group.ReplaceCrashed(ctx, who.Raft, term) })
 	}
 	elections.Wait()
 }

@@ -59,6 +59,7 @@ func (mgr *Manager) observe() {
 		}
 		if !mgr.isStandby() { // a standby neither detects a crash nor is examined for one
 			mgr.idle.keep(slices.DeleteFunc(slices.Clone(peers), peer.isStandby))
+			mgr.elections.keep(r.Groups)
 		}
 		if lone || len(peers) > 0 {
 			if err := mgr.peerCache.set(self.Cluster, peers); err != nil {

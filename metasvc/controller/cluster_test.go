@@ -213,6 +213,8 @@ func (n *testNode) Locate(l kernel.Location) (node string, gone bool) {
 	return "", false
 }
 
+func (*testNode) WillServe(kernel.Location) bool { return false }
+
 // Changed implements rpc.Cluster.
 func (n *testNode) Changed() <-chan struct{} {
 	_, changed := n.catalog.Leadership()

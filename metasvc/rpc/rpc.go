@@ -53,6 +53,9 @@ type Cluster interface {
 	// Locate returns the Raft ID of the node that serves l, or "" if that is unknown. gone is
 	// set for a process that has ended, and for a data group that was deleted.
 	Locate(l kernel.Location) (node string, gone bool)
+	// WillServe reports whether this node has just been elected to serve l, so that its services are about to be
+	// registered. It is true only for a short time.
+	WillServe(l kernel.Location) bool
 	// Changed returns a channel that is closed when an answer of Locate may have changed.
 	Changed() <-chan struct{}
 	// Conn returns a shared connection to another node.
@@ -115,6 +118,17 @@ func (r *Router) find(l kernel.Location, method string) (*service, string) {
 	return nil, method
 }
 
+// await is like find, but waits for the services of a new leader. Other nodes learn of that leader before it can serve,
+// and a refusal would cost them a round trip.
+func (r *Router) await(ctx context.Context, l kernel.Location, method string) (*service, string) {
+	for {
+		s, name := r.find(l, method)
+		if s != nil || !r.cluster.WillServe(l) || !kernel.Sleep(ctx, retryMin) {
+			return s, name
+		}
+	}
+}
+
 // call runs a unary handler.
 func (s *service) call(ctx context.Context, method string, decode func(any) error) (any, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -150,7 +164,7 @@ func (r *Router) handle(stream grpc.ServerStream) error {
 		return kernel.NewError(kernel.CodeInvalid, "invalid location: %v", err)
 	}
 
-	s, method := r.find(kernel.Location{Group: uint32(n >> 32), Process: kernel.ProcessID(n)}, full)
+	s, method := r.await(ctx, kernel.Location{Group: uint32(n >> 32), Process: kernel.ProcessID(n)}, full)
 	if s == nil {
 		return ErrNotLeader
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -27,6 +28,9 @@ type testCluster struct {
 	mu      sync.Mutex
 	leader  string
 	changed chan struct{}
+
+	isElecting atomic.Bool
+	asked      atomic.Int32 // calls of WillServe
 }
 
 func newCluster(t *testing.T) *testCluster {
@@ -53,6 +57,11 @@ func (c *testCluster) Locate(l kernel.Location) (string, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.leader, l.IsProcess()
+}
+
+func (c *testCluster) WillServe(kernel.Location) bool {
+	c.asked.Add(1)
+	return c.isElecting.Load()
 }
 
 func (c *testCluster) Changed() <-chan struct{} {
@@ -154,5 +163,28 @@ func TestCallWithoutLeader(t *testing.T) {
 	}
 	if err := c.call(t.Context(), kernel.Location{Process: 7}); err != ErrGone {
 		t.Errorf("call to an ended process: got %v, want %v", err, ErrGone)
+	}
+}
+
+func TestNewLeaderHoldsAStreamUntilItServes(t *testing.T) {
+	for _, serves := range []bool{true, false} {
+		c := newCluster(t)
+		c.leader = "b"
+		c.isElecting.Store(true)
+		stream, err := grpc_health_v1.NewHealthClient(c.routers["a"].At(group)).Watch(t.Context(), &grpc_health_v1.HealthCheckRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wait.Above(t, "how often the new leader has looked for its service", 1, c.asked.Load)
+
+		if serves {
+			c.lead(t.Context(), "b", nil)
+		} else {
+			c.isElecting.Store(false)
+		}
+
+		if _, err := stream.Recv(); (Error(err) != ErrNotLeader) != serves {
+			t.Errorf("the leader serves: %t; got %v, want a refusal only otherwise", serves, err)
+		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// turnDivisor divides the heartbeat timeout to give the time between the campaigns of two voters.
+	// turnDivisor divides the heartbeat timeout to give the least time between the campaigns of two voters.
 	turnDivisor = 10
 
 	// A refused pre-vote is requested up to preVoteTries times, with pauses of the heartbeat timeout divided by
@@ -59,7 +59,7 @@ func (t *campaignTransport) RequestPreVote(
 	t.beginRound(req)
 
 	timeout := t.g.cfg.Timing.Heartbeat
-	pause := time.Duration(t.turn()) * timeout / turnDivisor
+	pause := t.firstPause()
 	for range preVoteTries {
 		if !t.sleep(pause) || !t.mayCampaign(req) {
 			break // the library sees a refusal
@@ -92,6 +92,15 @@ func (t *campaignTransport) beginRound(req *raft.RequestPreVoteRequest) {
 	if t.extended {
 		t.restartTimer(false)
 	}
+}
+
+// firstPause returns how long this node lets the voters before it campaign. The request for a vote arrives one and a half
+// round trips after the start of a campaign. The pause must leave this node time for its own, because the library
+// abandons a pre-vote after a timeout.
+func (t *campaignTransport) firstPause() time.Duration {
+	timeout, turn := t.g.cfg.Timing.Heartbeat, time.Duration(t.turn())
+	distant := min(turn*2*t.g.longestRoundTrip(), timeout/2)
+	return max(turn*timeout/turnDivisor, distant)
 }
 
 // turn returns how many voters campaign before this node: those with a lower ID, except the last leader, which has gone

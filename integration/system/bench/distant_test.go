@@ -52,8 +52,7 @@ var distantRows = []distantRow{
 // BenchmarkDistantNodes measures confirms and a failover on three nodes with delayed links, beside three RabbitMQ
 // nodes or the build that -baseline names. It needs root.
 //
-// Each run has a new cluster in which no leader has moved. The followers of such a cluster must first connect to each
-// other, so its failover takes longer than a later one.
+// Each run has a new cluster in which no leader has moved, so no earlier failover has connected its followers.
 func BenchmarkDistantNodes(b *testing.B) {
 	type broker struct {
 		name  string

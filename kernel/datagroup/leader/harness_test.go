@@ -110,6 +110,8 @@ func (peer) Locate(l kernel.Location) (string, bool) {
 	return "leader", false
 }
 
+func (peer) WillServe(kernel.Location) bool { return false }
+
 func (peer) Changed() <-chan struct{} { return nil }
 func (p peer) Conn(context.Context, string) (grpc.ClientConnInterface, error) {
 	return p.conn, nil
