@@ -44,6 +44,7 @@ func (r *renderer) block(name string) string {
 		"http":           r.http,
 		"errors":         r.errorCounts,
 		"replay":         r.replay,
+		"repair":         r.repair,
 		"nodes":          r.nodes,
 		"readme-machine": r.readmeMachine,
 		"readme-stack":   r.readmeStack,
@@ -202,6 +203,20 @@ func (r *renderer) replay() string {
 		t.add(cells...)
 	}
 	return t.String() + r.remarks("replay")
+}
+
+func (r *renderer) repair() string {
+	p := r.part("repair")
+	figures := []results.Figure{results.Rate, results.CPUTime, results.PeakMemory, results.CommandMemory}
+	t := table{{"Command", "msg/s", "The node's CPU seconds", "The node's peak MiB", heading(results.CommandMemory)}}
+	for _, row := range p.Rows() {
+		cells := []string{row}
+		for _, figure := range figures {
+			cells = append(cells, spread(figure, p.Get(row, results.Trivium, figure)))
+		}
+		t.add(cells...)
+	}
+	return t.String() + r.remarks("repair")
 }
 
 func (r *renderer) nodes() string {

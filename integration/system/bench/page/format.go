@@ -24,6 +24,7 @@ var units = map[results.Figure]string{
 	results.SystemCalls:     "system calls per message",
 	results.Memory:          "memory, MiB",
 	results.PeakMemory:      "peak MiB",
+	results.CommandMemory:   "the command's peak MiB",
 	results.Written:         "written, MiB a minute",
 	results.BytesRead:       "bytes read",
 	results.BytesStored:     "bytes stored",

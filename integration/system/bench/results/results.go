@@ -50,6 +50,7 @@ const (
 	SystemCalls     Figure = "system_calls_per_message"
 	Memory          Figure = "resident_mib"
 	PeakMemory      Figure = "peak_resident_mib"
+	CommandMemory   Figure = "command_peak_resident_mib"
 	Written         Figure = "written_mib_per_minute"
 	BytesRead       Figure = "bytes_read_per_message"
 	BytesStored     Figure = "bytes_stored_per_message"
