@@ -97,6 +97,9 @@ func (b Batch) SetMaxTimestamp(ms int64, logAppendTime bool) {
 	record.SetMaxTimestamp(b, ms, logAppendTime)
 }
 
+// SetTimes makes the header agree with the result of ValidateRecords, in place.
+func (b Batch) SetTimes(sum BatchSummary) { record.SetTimes(b, sum) }
+
 // Codec returns how the records are compressed.
 func (b Batch) Codec() record.Codec { return record.BatchCodec(b) }
 

@@ -86,6 +86,9 @@ type Retention struct {
 	// LogAppendTime gives new records the time of their append as their timestamp. Like
 	// Compaction, it is derived from the topic's settings.
 	LogAppendTime bool
+	// NotesTimeOrder makes the partitions note their late records, so that a search can stop at the end of a period.
+	// It is derived from the kind of the topic, and needs cluster version 2.
+	NotesTimeOrder bool
 }
 
 // RetainNoBytes is the Retention.Bytes that keeps no settled record.

@@ -19,6 +19,8 @@ const (
 	LogEnd                    // the next offset to be assigned
 	LogTime                   // the first record at or after a timestamp
 	LogNewest                 // the first record with the highest time
+	// LogPeriodEnd is an offset from which on no record is older than a timestamp. It needs cluster version 2.
+	LogPeriodEnd
 )
 
 // LogQuery asks for the offset of a point in a partition.
@@ -27,7 +29,7 @@ type LogQuery struct {
 	Topic    kernel.TopicID
 	Index    int32
 	Point    LogPoint
-	Time     int64 // Unix milliseconds, for LogTime
+	Time     int64 // Unix milliseconds, for LogTime and LogPeriodEnd
 	// Committed ends the partition at its last stable offset.
 	Committed bool
 	// Complete starts the partition with its complete history, as a LogRead does unless it reads AcrossGaps.
@@ -37,7 +39,7 @@ type LogQuery struct {
 // LogAnswer answers a LogQuery.
 type LogAnswer struct {
 	Offset    int64 // -1 = there is none
-	Timestamp int64 // record timestamp in ms; -1 if none, and for LogStart and LogEnd
+	Timestamp int64 // record timestamp in ms; -1 if none, and for LogStart, LogEnd and LogPeriodEnd
 	Epoch     int32 // the leader's term
 	Err       error // see LogPart.Err
 }

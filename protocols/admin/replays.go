@@ -36,7 +36,7 @@ func replayMessages(c *caller, req *api.ReplayRequest) (*api.Replay, error) {
 	spec := c.newMove("replay", req.ObjectPath, api.MessageSelection{Filter: filter})
 	spec.Source = shovel.Endpoint{Protocol: shovel.Kafka, Tenant: req.VHost, Topic: source.Name, Predeclared: true}
 	spec.Target = c.replayTarget(cmp.Or(body.VHost, req.VHost), body)
-	if spec.Replay, err = c.s.bridges.Shovels.PlanReplay(c.ctx, source, filter.Since); err != nil {
+	if spec.Replay, err = c.s.bridges.Shovels.PlanReplay(c.ctx, source, filter); err != nil {
 		return nil, err
 	}
 	if req.Unsettled {

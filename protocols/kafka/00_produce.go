@@ -146,7 +146,7 @@ func (call *produceCall) prepareBatch(
 		batch.SetMaxTimestamp(now, true)
 		return 0, nil
 	}
-	batch.SetMaxTimestamp(sum.MaxTimestamp, false)
+	batch.SetTimes(sum)
 	return 0, nil
 }
 

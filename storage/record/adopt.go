@@ -10,8 +10,8 @@ import (
 const adoptedAttributes = AttrCodecMask | AttrLogAppendTime | AttrDeleteHorizon
 
 // Adopt checks a data batch from the log of another broker, and changes it in place so that it can be stored here.
-// Adopt removes the producer and all attributes but the codec, the timestamp type and the delete horizon, and corrects
-// the maximum timestamp. Unlike a batch from a producer, the batch may have any base offset, and gaps from compaction.
+// Adopt removes the producer and all attributes but the codec, the timestamp type and the delete horizon, and calls
+// SetTimes. Unlike a batch from a producer, the batch may have any base offset, and gaps from compaction.
 // The batch must have passed CheckCRC.
 func Adopt(batch []byte) error {
 	count, last := Count(batch), LastOffsetDelta(batch)
@@ -30,7 +30,7 @@ func Adopt(batch []byte) error {
 	}
 
 	binary.BigEndian.PutUint16(batch[posAttributes:], uint16(Attributes(batch)&adoptedAttributes))
-	binary.BigEndian.PutUint64(batch[posMaxTime:], uint64(sum.MaxTimestamp))
+	SetTimes(batch, sum)
 	ClearProducer(batch)
 	return nil
 }

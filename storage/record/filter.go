@@ -116,7 +116,11 @@ func (f *Filter) Compress(batch []byte, codec Codec) ([]byte, error) {
 
 	out := f.out.Bytes()
 	binary.BigEndian.PutUint32(out[posLength:], uint32(len(out)-lengthOverhead))
-	binary.BigEndian.PutUint16(out[posAttributes:], uint16(Attributes(batch)|int16(codec)))
+	attributes := Attributes(batch) | int16(codec)
+	if codec != None && TimeOrderOf(batch).Lag > MaxHiddenLag {
+		attributes |= AttrUnordered
+	}
+	binary.BigEndian.PutUint16(out[posAttributes:], uint16(attributes))
 	setCRC(out)
 	return out, nil
 }

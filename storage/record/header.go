@@ -50,6 +50,9 @@ const (
 	// AttrPrioritized likewise marks broker-encoded batches that contain a record with a
 	// priority above 0.
 	AttrPrioritized int16 = 1 << 13
+	// AttrUnordered marks compressed batches in which a record is older than the first timestamp, or than a record before
+	// it, by more than MaxHiddenLag. Kafka does not use this bit.
+	AttrUnordered int16 = 1 << 12
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

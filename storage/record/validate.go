@@ -21,6 +21,8 @@ type Summary struct {
 	MinTimestamp, MaxTimestamp int64
 	// NullKey reports whether a record has a null key.
 	NullKey bool
+	// Unordered reports whether the batch needs AttrUnordered if it is compressed.
+	Unordered bool
 }
 
 // NoTimestamp is the timestamp of a record that has none.
@@ -37,6 +39,7 @@ func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
 
 	var it Iter
 	it.ResetRecords(batch, data)
+	first := max(FirstTimestamp(batch), 0)
 	for v := it.View(); it.Next(); {
 		if n := v.HeaderCount(); n > MaxHeaders {
 			return sum, fmt.Errorf("%w: %d headers, the limit is %d", ErrInvalid, n, MaxHeaders)
@@ -45,6 +48,9 @@ func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
 			return sum, err
 		}
 
+		if v.Timestamp < 0 || max(first, sum.MaxTimestamp)-v.Timestamp > MaxHiddenLag {
+			sum.Unordered = true
+		}
 		if v.Timestamp != NoTimestamp {
 			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, v.Timestamp), max(sum.MaxTimestamp, v.Timestamp)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
@@ -17,6 +18,8 @@ type Browser struct {
 	topic    *kernel.Topic
 	group    string
 	revision uint64
+	// findsPeriodEnds is false while a leader may run a release that does not know datagroup.LogPeriodEnd.
+	findsPeriodEnds bool
 }
 
 // Browse opens the topic that addr names. The user needs the permissions to consume from the
@@ -41,6 +44,8 @@ func (s *Service) Browse(c *topology.Client, addr kernel.ShareGroupAddress) (*Br
 		topic:    topic.Topic,
 		group:    addr.Group,
 		revision: s.cfg.View.Revision(),
+
+		findsPeriodEnds: s.cfg.View.State().Version() >= version.V2,
 	}, nil
 }
 

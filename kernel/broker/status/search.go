@@ -162,16 +162,30 @@ func (s *search) advance(ctx context.Context, bounds offsetBounds) error {
 	return nil
 }
 
-// enter starts the search of a partition. The time index skips the records before the time range. The records after the
-// range are still read, because timestamps need not ascend.
+// enter starts the search of a partition. It skips the records before and after the time range.
 func (s *search) enter(ctx context.Context, bounds offsetBounds) error {
 	at := &s.result.Next
 	at.End = bounds.end
-	since := s.query.Predicate.Since
-	if since <= 0 || bounds.start == bounds.end {
+	if bounds.start == bounds.end {
 		return nil
 	}
-	a := s.groups.Offsets(ctx, s.revision, []datagroup.LogQuery{s.logQuery(at.Partition, datagroup.LogTime, since)})[0]
+	resolve := func(point datagroup.LogPoint, time int64) datagroup.LogAnswer {
+		return s.groups.Offsets(ctx, s.revision, []datagroup.LogQuery{s.logQuery(at.Partition, point, time)})[0]
+	}
+
+	if until := s.query.Predicate.Until; until > 0 && s.findsPeriodEnds {
+		a := resolve(datagroup.LogPeriodEnd, until)
+		if a.Err != nil {
+			return a.Err
+		}
+		at.End = min(at.End, a.Offset)
+	}
+
+	since := s.query.Predicate.Since
+	if since <= 0 {
+		return nil
+	}
+	a := resolve(datagroup.LogTime, since)
 	at.Offset = a.Offset
 	if a.Offset < 0 {
 		at.Offset = at.End

@@ -62,6 +62,9 @@ func (p *partitionLog) resolve(q *datagrouppb.OffsetsRequest_Query) (offset, tim
 		return start, -1, nil
 	case datagroup.LogEnd:
 		return end, -1, nil
+	case datagroup.LogPeriodEnd:
+		offset, err = p.PeriodEnd(q.Time, end)
+		return offset, -1, err
 	case datagroup.LogTime:
 		offset, timestamp, err = p.TimeOffsetFrom(start, q.Time)
 	case datagroup.LogNewest:

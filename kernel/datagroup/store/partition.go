@@ -101,6 +101,17 @@ func (p *Partition) TimeOffsetFrom(from, ts int64) (offset, timestamp int64, err
 	return offset, timestamp, p.translate(err)
 }
 
+// PeriodEnd returns an offset from which on no record below end has a timestamp before until (ms). The result is at most
+// end, which the log must have reached. The errors are those of TimeOffsetFrom.
+func (p *Partition) PeriodEnd(until, end int64) (int64, error) {
+	from, limit, ok := p.p.PeriodEnd(until)
+	if !ok || from >= end {
+		return end, nil
+	}
+	offset, _, err := p.TimeOffsetFrom(from, limit)
+	return min(offset, end), err
+}
+
 // searchTimeout limits the time for which a search by time waits for the object store.
 const searchTimeout = 20 * time.Second
 

@@ -26,3 +26,16 @@ func TestLimitsHaveOnlyTheFieldsOfTheClusterVersion(t *testing.T) {
 		t.Errorf("at version 2, got %+v, want DefaultLimit and KeepsDeadLetters", after)
 	}
 }
+
+func TestRetentionHasOnlyTheFieldsOfTheClusterVersion(t *testing.T) {
+	v := New()
+	topic := &kernel.Topic{Tenant: "/", Kind: kernel.Plain, Name: "events"}
+
+	before := v.Retention(topic)
+	commit(v, catalog.RaiseVersion{Version: version.V2})
+	after := v.Retention(topic)
+
+	if before.NotesTimeOrder || !after.NotesTimeOrder {
+		t.Errorf("NotesTimeOrder at versions 1 and 2: got %t and %t, want false and true", before.NotesTimeOrder, after.NotesTimeOrder)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
 // Retention returns a topic's effective retention, including its cleanup policy and
@@ -13,6 +14,7 @@ import (
 func (v *View) Retention(t *kernel.Topic) kernel.Retention {
 	r := t.Config.Cleanup(v.RetentionLimits(t))
 	r.LogAppendTime = t.Config.UsesLogAppendTime()
+	r.NotesTimeOrder = t.Kind == kernel.Plain && v.State().Version() >= version.V2
 	if t.Migrating() { // the start follows that of the source, whose consumers may still need the records
 		r.Delete, r.Age, r.Bytes = false, 0, 0
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 )
 
@@ -33,17 +34,21 @@ type ReplayRange struct {
 	Complete int64 `json:"complete"`
 }
 
-// PlanReplay returns a replay of the committed records that a topic has now. It skips the records before since, in Unix
-// milliseconds, unless that is 0. It checks no permissions. Errors: CodeNotFound, CodeUnavailable.
-func (s *Service) PlanReplay(ctx context.Context, topic *kernel.Topic, since int64) (*Replay, error) {
+// PlanReplay returns a replay of the committed records that a topic has now. It leaves out what lies before and after
+// the period of the filter. It checks no permissions. Errors: CodeNotFound, CodeUnavailable.
+func (s *Service) PlanReplay(ctx context.Context, topic *kernel.Topic, filter predicate.Spec) (*Replay, error) {
 	const perPartition = 3
 	var queries []datagroup.LogQuery
 	for partition := range topic.Partitions {
 		first := logQuery(topic, partition, datagroup.LogStart)
-		if since > 0 {
-			first.Point, first.Time = datagroup.LogTime, since
+		if filter.Since > 0 {
+			first.Point, first.Time = datagroup.LogTime, filter.Since
 		}
-		queries = append(queries, completeStartQuery(topic, partition), first, logQuery(topic, partition, datagroup.LogEnd))
+		end := logQuery(topic, partition, datagroup.LogEnd)
+		if filter.Until > 0 {
+			end.Point, end.Time = datagroup.LogPeriodEnd, filter.Until
+		}
+		queries = append(queries, completeStartQuery(topic, partition), first, end)
 	}
 
 	offsets, err := resolveOffsets(ctx, s.cfg.Groups, s.cfg.View.Revision(), queries...)

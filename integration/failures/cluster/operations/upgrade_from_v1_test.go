@@ -48,8 +48,12 @@ func TestUpgradeFromVersion1(t *testing.T) {
 	upgradeStep(a, "upgrade again", first, func() { change(a, first, present) })
 
 	awaitNotFinalized(t, first, true)
+	clustertest.WantCommand(t, first, "queue create replayed", 0, "")
+	clustertest.WantCommand(t, first, "queue replay "+queue+" replayed --until 0s", 1, "finalize")
+	clustertest.WantCommand(t, first, "queue search "+queue+" --until 0s", 0, "STOMP")
 	upgradeStep(a, "finalize", nil, func() { clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 2") })
 	awaitNotFinalized(t, first, false)
+	clustertest.WantCommand(t, first, "queue replay "+queue+" replayed --until 0s", 0, "replayed 3 messages")
 
 	halt(a, first)
 	first.Binary = old

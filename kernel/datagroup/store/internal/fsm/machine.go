@@ -94,6 +94,9 @@ type Machine struct {
 	bodyEnd     int      // of the last appended batch in the entry
 	proposal    Proposal // nil unless this process proposed the entry
 	touched     []*Partition
+
+	batchOrder    record.TimeOrder // of the current batch, which is read only once for all its targets
+	hasBatchOrder bool
 }
 
 // New returns an empty Machine. Call SetLog before Apply, and Attach if the group is durable.
@@ -276,6 +279,7 @@ func (m *Machine) trim(p *Partition, start int64) {
 	p.Log.Trim(start)
 	p.Arrivals.trim(start)
 	p.trimClockSteps()
+	p.trimTimeOrder()
 	p.gaps.Store(p.Gaps().trimmed(p.Log.Start()))
 	m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start(), Gaps: p.Gaps()})
 	m.trimOutcomes(p)
@@ -299,6 +303,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 	}
 
 	m.batches++
+	m.hasBatchOrder = false
 	for i, id := range s.Targets {
 		p := m.parts[id]
 		if p == nil {
@@ -385,7 +390,11 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	// A Kafka producer's batch already has the time that its response reports, and a copy keeps that of
 	// its source.
 	hasTime := record.Attributes(s.Body)&record.AttrLogAppendTime != 0 || base < p.CopiedEnd()
-	if p.retention.LogAppendTime && !hasTime {
+	getsAppendTime := p.retention.LogAppendTime && !hasTime
+	if p.retention.NotesTimeOrder && !record.IsControl(s.Body) {
+		m.noteTimes(p, s.Body, base, getsAppendTime)
+	}
+	if getsAppendTime {
 		p.Log.LinkWithAppendTime(base, m.body, s.Off, len(s.Body), delta)
 	} else {
 		p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))

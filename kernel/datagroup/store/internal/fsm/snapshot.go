@@ -59,6 +59,8 @@ type partitionSnapshot struct {
 	tracking  *storepb.PartitionTracking // nil for most partitions
 	copied    *storepb.Copied            // likewise
 	gaps      *Gaps                      // likewise
+	order     *timeOrder
+	newest    int64
 }
 
 type groupSnapshot struct {
@@ -97,7 +99,9 @@ func (m *Machine) Snapshot() *Snapshot {
 	for _, t := range m.topics { // a single pass, because publishers wait for it
 		s.topics = append(s.topics, topicSnapshot{t.ID, t.revision, len(s.parts), len(s.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
-			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking(), p.copied.Load(), p.Gaps()})
+			s.parts = append(s.parts, partitionSnapshot{
+				p.ID, p.Index, p.retention, p.tracking(), p.copied.Load(), p.Gaps(), p.order.Load(), p.newest,
+			})
 		}
 		for _, g := range t.groups {
 			s.groups = append(s.groups, groupSnapshot{
@@ -170,7 +174,7 @@ func (s *Snapshot) AppendTo(b []byte) []byte {
 
 // size estimates the encoded size generously, to avoid regrowing a large slice.
 func (s *Snapshot) size() int {
-	n := 64 + len(s.tail) + 32*len(s.topics) + 40*len(s.parts) + 32*len(s.groups)
+	n := 64 + len(s.tail) + 32*len(s.topics) + 56*len(s.parts) + 32*len(s.groups)
 	for i := range s.parts {
 		if t := s.parts[i].tracking; t != nil {
 			n += 16 + len(t.Arrivals)
@@ -214,11 +218,12 @@ func (w *rowWriter) writeTopic(t *topicSnapshot) {
 func (w *rowWriter) writePartition(p *partitionSnapshot) {
 	spec := PartitionSpec{Index: p.index, Retention: p.retention}
 	w.partition = storepb.Partition{
-		Id:       uint64(p.id),
-		Spec:     setPartitionSpec(&w.partitionSpec, spec),
-		Tracking: p.tracking,
-		Copied:   p.copied,
-		Gaps:     p.gaps.encode(),
+		Id:        uint64(p.id),
+		Spec:      setPartitionSpec(&w.partitionSpec, spec),
+		Tracking:  p.tracking,
+		Copied:    p.copied,
+		Gaps:      p.gaps.encode(),
+		TimeOrder: p.order.encode(p.newest),
 	}
 	w.write(&w.partition)
 }
@@ -381,6 +386,9 @@ func (m *Machine) decodeTopic(d *entry.Decoder) {
 		p.copied.Store(part.Copied)
 		if part.Gaps != nil {
 			m.loadGaps(d, p, part.Gaps)
+		}
+		if part.TimeOrder != nil {
+			p.loadTimeOrder(d, part.TimeOrder)
 		}
 		if part.Tracking != nil {
 			m.loadTracking(d, p, part.Tracking)

@@ -51,6 +51,7 @@ type Partition struct {
 	outcomes     atomic.Pointer[Outcomes]
 	gaps         atomic.Pointer[Gaps]
 	clockSteps   atomic.Pointer[[]ClockStep]
+	order        atomic.Pointer[timeOrder]      // nil until a batch is linked with kernel.Retention.NotesTimeOrder
 	needed       atomic.Int64                   // see Needed
 	copied       atomic.Pointer[storepb.Copied] // nil until a migration writes; replaced, never modified
 
@@ -59,6 +60,7 @@ type Partition struct {
 	touched   bool      // appended to in this Apply
 	ttl       timeScale // of Arrivals; zero if no group has a message TTL
 	expiring  int64     // all records with an expiry of their own lie below this offset
+	newest    int64     // the highest timestamp that order covers, ms
 	counted   int64     // records below it are in the byte counter, whose lock guards this
 }
 

@@ -156,6 +156,9 @@ func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
 	t.revision = c.Revision
 	for _, p := range t.parts {
 		p.retention = r
+		if !r.NotesTimeOrder {
+			p.forgetTimeOrder()
+		}
 		m.trackCompaction(p)
 		m.emit(t, Event{Kind: EventRetention, Partition: p, Retention: r})
 	}

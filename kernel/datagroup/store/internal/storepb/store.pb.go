@@ -29,16 +29,17 @@ const (
 
 // Retention is a kernel.Retention.
 type Retention struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Delete        bool                   `protobuf:"varint,1,opt,name=delete,proto3" json:"delete,omitempty"`
-	Evictable     bool                   `protobuf:"varint,2,opt,name=evictable,proto3" json:"evictable,omitempty"`
-	Age           int64                  `protobuf:"varint,3,opt,name=age,proto3" json:"age,omitempty"`
-	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Dedup         int64                  `protobuf:"zigzag64,5,opt,name=dedup,proto3" json:"dedup,omitempty"`
-	LogAppendTime bool                   `protobuf:"varint,6,opt,name=log_append_time,json=logAppendTime,proto3" json:"log_append_time,omitempty"`
-	Compaction    *Compaction            `protobuf:"bytes,7,opt,name=compaction,proto3" json:"compaction,omitempty"` // absent unless compaction is enabled
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Delete         bool                   `protobuf:"varint,1,opt,name=delete,proto3" json:"delete,omitempty"`
+	Evictable      bool                   `protobuf:"varint,2,opt,name=evictable,proto3" json:"evictable,omitempty"`
+	Age            int64                  `protobuf:"varint,3,opt,name=age,proto3" json:"age,omitempty"`
+	Bytes          int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Dedup          int64                  `protobuf:"zigzag64,5,opt,name=dedup,proto3" json:"dedup,omitempty"`
+	LogAppendTime  bool                   `protobuf:"varint,6,opt,name=log_append_time,json=logAppendTime,proto3" json:"log_append_time,omitempty"`
+	Compaction     *Compaction            `protobuf:"bytes,7,opt,name=compaction,proto3" json:"compaction,omitempty"`                                  // absent unless compaction is enabled
+	NotesTimeOrder bool                   `protobuf:"varint,8,opt,name=notes_time_order,json=notesTimeOrder,proto3" json:"notes_time_order,omitempty"` // cluster version 2
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Retention) Reset() {
@@ -118,6 +119,13 @@ func (x *Retention) GetCompaction() *Compaction {
 		return x.Compaction
 	}
 	return nil
+}
+
+func (x *Retention) GetNotesTimeOrder() bool {
+	if x != nil {
+		return x.NotesTimeOrder
+	}
+	return false
 }
 
 // Compaction is a kernel.Compaction.
@@ -1867,9 +1875,10 @@ type Partition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Spec          *PartitionSpec         `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	Tracking      *PartitionTracking     `protobuf:"bytes,3,opt,name=tracking,proto3" json:"tracking,omitempty"` // absent if no record expires or has a priority
-	Copied        *Copied                `protobuf:"bytes,4,opt,name=copied,proto3" json:"copied,omitempty"`     // absent unless a migration has written to it
-	Gaps          *Gaps                  `protobuf:"bytes,5,opt,name=gaps,proto3" json:"gaps,omitempty"`         // absent unless retention has removed records behind an unsettled one
+	Tracking      *PartitionTracking     `protobuf:"bytes,3,opt,name=tracking,proto3" json:"tracking,omitempty"`                    // absent if no record expires or has a priority
+	Copied        *Copied                `protobuf:"bytes,4,opt,name=copied,proto3" json:"copied,omitempty"`                        // absent unless a migration has written to it
+	Gaps          *Gaps                  `protobuf:"bytes,5,opt,name=gaps,proto3" json:"gaps,omitempty"`                            // absent unless retention has removed records behind an unsettled one
+	TimeOrder     *TimeOrder             `protobuf:"bytes,6,opt,name=time_order,json=timeOrder,proto3" json:"time_order,omitempty"` // absent until a batch is appended with Retention.notes_time_order
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1935,6 +1944,13 @@ func (x *Partition) GetCopied() *Copied {
 func (x *Partition) GetGaps() *Gaps {
 	if x != nil {
 		return x.Gaps
+	}
+	return nil
+}
+
+func (x *Partition) GetTimeOrder() *TimeOrder {
+	if x != nil {
+		return x.TimeOrder
 	}
 	return nil
 }
@@ -2045,6 +2061,67 @@ func (x *Copied) GetEpoch() int32 {
 	return 0
 }
 
+// TimeOrder locates the batches of a partition whose timestamps are out of order. Times are milliseconds.
+type TimeOrder struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Newest        int64                  `protobuf:"varint,1,opt,name=newest,proto3" json:"newest,omitempty"` // the highest timestamp so far
+	Margin        int64                  `protobuf:"varint,2,opt,name=margin,proto3" json:"margin,omitempty"` // a record that is older than an earlier record by more than this is late
+	Late          []*TimeOrder_Range     `protobuf:"bytes,3,rep,name=late,proto3" json:"late,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimeOrder) Reset() {
+	*x = TimeOrder{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimeOrder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimeOrder) ProtoMessage() {}
+
+func (x *TimeOrder) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TimeOrder.ProtoReflect.Descriptor instead.
+func (*TimeOrder) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *TimeOrder) GetNewest() int64 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
+}
+
+func (x *TimeOrder) GetMargin() int64 {
+	if x != nil {
+		return x.Margin
+	}
+	return 0
+}
+
+func (x *TimeOrder) GetLate() []*TimeOrder_Range {
+	if x != nil {
+		return x.Late
+	}
+	return nil
+}
+
 // PartitionTracking locates the records that expire or have a priority.
 type PartitionTracking struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2057,7 +2134,7 @@ type PartitionTracking struct {
 
 func (x *PartitionTracking) Reset() {
 	*x = PartitionTracking{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2146,7 @@ func (x *PartitionTracking) String() string {
 func (*PartitionTracking) ProtoMessage() {}
 
 func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2159,7 @@ func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionTracking.ProtoReflect.Descriptor instead.
 func (*PartitionTracking) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PartitionTracking) GetPrioritized() uint64 {
@@ -2123,7 +2200,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2212,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2225,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ShareGroup) GetId() uint64 {
@@ -2219,7 +2296,7 @@ type TTLSpan struct {
 
 func (x *TTLSpan) Reset() {
 	*x = TTLSpan{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2308,7 @@ func (x *TTLSpan) String() string {
 func (*TTLSpan) ProtoMessage() {}
 
 func (x *TTLSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2321,7 @@ func (x *TTLSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TTLSpan.ProtoReflect.Descriptor instead.
 func (*TTLSpan) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TTLSpan) GetPartition() uint64 {
@@ -2280,7 +2357,7 @@ type WriteMarkers struct {
 
 func (x *WriteMarkers) Reset() {
 	*x = WriteMarkers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2369,7 @@ func (x *WriteMarkers) String() string {
 func (*WriteMarkers) ProtoMessage() {}
 
 func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2382,7 @@ func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers.ProtoReflect.Descriptor instead.
 func (*WriteMarkers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WriteMarkers) GetTargets() []*WriteMarkers_Target {
@@ -2333,7 +2410,7 @@ type Forwarded struct {
 
 func (x *Forwarded) Reset() {
 	*x = Forwarded{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2422,7 @@ func (x *Forwarded) String() string {
 func (*Forwarded) ProtoMessage() {}
 
 func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2435,7 @@ func (x *Forwarded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
 func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Forwarded) GetPartition() uint64 {
@@ -2388,7 +2465,7 @@ type ForgetProducers struct {
 
 func (x *ForgetProducers) Reset() {
 	*x = ForgetProducers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2477,7 @@ func (x *ForgetProducers) String() string {
 func (*ForgetProducers) ProtoMessage() {}
 
 func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2490,7 @@ func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
 func (*ForgetProducers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ForgetProducers) GetPartitions() []uint64 {
@@ -2452,7 +2529,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +2541,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,7 +2554,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{33}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Copy) GetPartition() uint64 {
@@ -2526,7 +2603,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +2615,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2655,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2667,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2706,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2718,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2676,7 +2753,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2688,7 +2765,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2813,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2825,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +2876,7 @@ type Split_Keys struct {
 
 func (x *Split_Keys) Reset() {
 	*x = Split_Keys{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +2888,7 @@ func (x *Split_Keys) String() string {
 func (*Split_Keys) ProtoMessage() {}
 
 func (x *Split_Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2872,7 +2949,7 @@ type Split_Member struct {
 
 func (x *Split_Member) Reset() {
 	*x = Split_Member{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2884,7 +2961,7 @@ func (x *Split_Member) String() string {
 func (*Split_Member) ProtoMessage() {}
 
 func (x *Split_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2914,6 +2991,59 @@ func (x *Split_Member) GetAddress() []byte {
 	return nil
 }
 
+// Range stands for the late batches between the previous range and end.
+type TimeOrder_Range struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	End           uint64                 `protobuf:"varint,1,opt,name=end,proto3" json:"end,omitempty"`
+	Earliest      int64                  `protobuf:"zigzag64,2,opt,name=earliest,proto3" json:"earliest,omitempty"` // at most the timestamp of each of their records
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimeOrder_Range) Reset() {
+	*x = TimeOrder_Range{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimeOrder_Range) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimeOrder_Range) ProtoMessage() {}
+
+func (x *TimeOrder_Range) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TimeOrder_Range.ProtoReflect.Descriptor instead.
+func (*TimeOrder_Range) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27, 0}
+}
+
+func (x *TimeOrder_Range) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *TimeOrder_Range) GetEarliest() int64 {
+	if x != nil {
+		return x.Earliest
+	}
+	return 0
+}
+
 type WriteMarkers_Target struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -2925,7 +3055,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[41]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3067,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[41]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3080,7 @@ func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers_Target.ProtoReflect.Descriptor instead.
 func (*WriteMarkers_Target) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31, 0}
 }
 
 func (x *WriteMarkers_Target) GetPartition() uint64 {
@@ -2978,7 +3108,7 @@ var File_kernel_datagroup_store_internal_storepb_store_proto protoreflect.FileDe
 
 const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\n" +
-	"3kernel/datagroup/store/internal/storepb/store.proto\x12\rtrivium.store\"\xe2\x01\n" +
+	"3kernel/datagroup/store/internal/storepb/store.proto\x12\rtrivium.store\"\x8c\x02\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x1c\n" +
 	"\tevictable\x18\x02 \x01(\bR\tevictable\x12\x10\n" +
@@ -2988,7 +3118,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x0flog_append_time\x18\x06 \x01(\bR\rlogAppendTime\x129\n" +
 	"\n" +
 	"compaction\x18\a \x01(\v2\x19.trivium.store.CompactionR\n" +
-	"compaction\"\xc2\x01\n" +
+	"compaction\x12(\n" +
+	"\x10notes_time_order\x18\b \x01(\bR\x0enotesTimeOrder\"\xc2\x01\n" +
 	"\n" +
 	"Compaction\x12\x1f\n" +
 	"\vdirty_ratio\x18\x01 \x01(\x01R\n" +
@@ -3171,19 +3302,28 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12'\n" +
 	"\x0fpartition_count\x18\x03 \x01(\x04R\x0epartitionCount\x12*\n" +
-	"\x11share_group_count\x18\x04 \x01(\x04R\x0fshareGroupCount\"\xe3\x01\n" +
+	"\x11share_group_count\x18\x04 \x01(\x04R\x0fshareGroupCount\"\x9c\x02\n" +
 	"\tPartition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.trivium.store.PartitionSpecR\x04spec\x12<\n" +
 	"\btracking\x18\x03 \x01(\v2 .trivium.store.PartitionTrackingR\btracking\x12-\n" +
 	"\x06copied\x18\x04 \x01(\v2\x15.trivium.store.CopiedR\x06copied\x12'\n" +
-	"\x04gaps\x18\x05 \x01(\v2\x13.trivium.store.GapsR\x04gaps\"0\n" +
+	"\x04gaps\x18\x05 \x01(\v2\x13.trivium.store.GapsR\x04gaps\x127\n" +
+	"\n" +
+	"time_order\x18\x06 \x01(\v2\x18.trivium.store.TimeOrderR\ttimeOrder\"0\n" +
 	"\x04Gaps\x12\x10\n" +
 	"\x03end\x18\x01 \x01(\x04R\x03end\x12\x16\n" +
 	"\x06ranges\x18\x02 \x03(\x04R\x06ranges\"0\n" +
 	"\x06Copied\x12\x10\n" +
 	"\x03end\x18\x01 \x01(\x04R\x03end\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x11R\x05epoch\"m\n" +
+	"\x05epoch\x18\x02 \x01(\x11R\x05epoch\"\xa6\x01\n" +
+	"\tTimeOrder\x12\x16\n" +
+	"\x06newest\x18\x01 \x01(\x03R\x06newest\x12\x16\n" +
+	"\x06margin\x18\x02 \x01(\x03R\x06margin\x122\n" +
+	"\x04late\x18\x03 \x03(\v2\x1e.trivium.store.TimeOrder.RangeR\x04late\x1a5\n" +
+	"\x05Range\x12\x10\n" +
+	"\x03end\x18\x01 \x01(\x04R\x03end\x12\x1a\n" +
+	"\bearliest\x18\x02 \x01(\x12R\bearliest\"m\n" +
 	"\x11PartitionTracking\x12 \n" +
 	"\vprioritized\x18\x01 \x01(\x04R\vprioritized\x12\x1a\n" +
 	"\bexpiring\x18\x02 \x01(\x04R\bexpiring\x12\x1a\n" +
@@ -3238,7 +3378,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -3267,21 +3407,23 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Partition)(nil),              // 24: trivium.store.Partition
 	(*Gaps)(nil),                   // 25: trivium.store.Gaps
 	(*Copied)(nil),                 // 26: trivium.store.Copied
-	(*PartitionTracking)(nil),      // 27: trivium.store.PartitionTracking
-	(*ShareGroup)(nil),             // 28: trivium.store.ShareGroup
-	(*TTLSpan)(nil),                // 29: trivium.store.TTLSpan
-	(*WriteMarkers)(nil),           // 30: trivium.store.WriteMarkers
-	(*Forwarded)(nil),              // 31: trivium.store.Forwarded
-	(*ForgetProducers)(nil),        // 32: trivium.store.ForgetProducers
-	(*Copy)(nil),                   // 33: trivium.store.Copy
-	(*CreateShareGroup_Start)(nil), // 34: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 35: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 36: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 37: trivium.store.Merge.Loss
-	(*Split_Topic)(nil),            // 38: trivium.store.Split.Topic
-	(*Split_Keys)(nil),             // 39: trivium.store.Split.Keys
-	(*Split_Member)(nil),           // 40: trivium.store.Split.Member
-	(*WriteMarkers_Target)(nil),    // 41: trivium.store.WriteMarkers.Target
+	(*TimeOrder)(nil),              // 27: trivium.store.TimeOrder
+	(*PartitionTracking)(nil),      // 28: trivium.store.PartitionTracking
+	(*ShareGroup)(nil),             // 29: trivium.store.ShareGroup
+	(*TTLSpan)(nil),                // 30: trivium.store.TTLSpan
+	(*WriteMarkers)(nil),           // 31: trivium.store.WriteMarkers
+	(*Forwarded)(nil),              // 32: trivium.store.Forwarded
+	(*ForgetProducers)(nil),        // 33: trivium.store.ForgetProducers
+	(*Copy)(nil),                   // 34: trivium.store.Copy
+	(*CreateShareGroup_Start)(nil), // 35: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 36: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 37: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 38: trivium.store.Merge.Loss
+	(*Split_Topic)(nil),            // 39: trivium.store.Split.Topic
+	(*Split_Keys)(nil),             // 40: trivium.store.Split.Keys
+	(*Split_Member)(nil),           // 41: trivium.store.Split.Member
+	(*TimeOrder_Range)(nil),        // 42: trivium.store.TimeOrder.Range
+	(*WriteMarkers_Target)(nil),    // 43: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -3290,26 +3432,28 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	34, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	35, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	35, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	36, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	37, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	40, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
-	38, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
-	39, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
+	36, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	37, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	38, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	41, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
+	39, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
+	40, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
 	3,  // 14: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	27, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	28, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
 	26, // 16: trivium.store.Partition.copied:type_name -> trivium.store.Copied
 	25, // 17: trivium.store.Partition.gaps:type_name -> trivium.store.Gaps
-	4,  // 18: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	29, // 19: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	41, // 20: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	27, // 18: trivium.store.Partition.time_order:type_name -> trivium.store.TimeOrder
+	42, // 19: trivium.store.TimeOrder.late:type_name -> trivium.store.TimeOrder.Range
+	4,  // 20: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
+	30, // 21: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	43, // 22: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_store_internal_storepb_store_proto_init() }
@@ -3324,7 +3468,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   42,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
