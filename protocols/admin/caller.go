@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
-	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/precondition"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -27,7 +27,7 @@ type caller struct {
 	ctx  context.Context // the request's, or that of a preview
 	user users.Account   // zero before the login
 
-	precondition *controller.Precondition // nil unless the request has conditions; see prepareConditional
+	conditions precondition.Guard // see prepareConditional
 
 	refusalRecorded bool // see recordRefusal
 
@@ -50,6 +50,15 @@ type fields = map[string]any
 
 func (s *Server) newCaller(q *rest.Request) *caller {
 	return &caller{Request: q, s: s, ctx: q.Context()}
+}
+
+// prepareConditional runs before the handler of every request, which it gets in decoded form.
+func prepareConditional(c *caller, request any) (err error) {
+	if precondition.Applies(c.Request) {
+		c.conditions, err = precondition.Prepare(c.s.broker, c.Request, request)
+		c.ctx = c.conditions.Context(c.ctx)
+	}
+	return err
 }
 
 // warn adds a warning to the response, unless it is empty.
@@ -89,7 +98,7 @@ func (c *caller) withConn(vhost string, fn func(*broker.Conn) error) error {
 	}
 	defer conn.Close()
 
-	conn.Require(c.precondition)
+	c.conditions.Restrict(conn)
 	err = fn(conn)
 	c.noteUnanswered(conn.UnansweredSince(0))
 	return err

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/precondition"
 )
 
 // unconditionalPuts are the PUTs that do not write a named object, with what they do instead.
@@ -107,10 +108,10 @@ func TestEveryPutOfANamedObjectTakesPreconditions(t *testing.T) {
 	for _, d := range api.Declarations() {
 		needsThem := d.Method() == http.MethodPut && unconditionalPuts[d] == ""
 		hasExample := slices.ContainsFunc(conditionalPuts, func(put conditionalPut) bool { return put.op == d })
-		hasReader := versionReaders[d] != nil
+		hasReader := precondition.Covers(d)
 
 		if d.Conditional != needsThem || hasReader != needsThem || hasExample != needsThem {
-			t.Errorf("%s: got Conditional %t, an entry in versionReaders %t and one in conditionalPuts %t; want all %t",
+			t.Errorf("%s: got Conditional %t, precondition.Covers %t, and an example in conditionalPuts %t; want all %t",
 				d.Route, d.Conditional, hasReader, hasExample, needsThem)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/precondition"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -32,7 +33,7 @@ func listQuotas(c *caller, req *api.ListQuotasRequest) (*rest.Rows[api.Quota], e
 	name := func(q *quota.Quota) string { return q.Tenant + q.User + " " + q.Name }
 	return rest.List(rows, name, func(q *quota.Quota) api.Quota {
 		info := api.Quota{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
-		info.ETag = quotaVersion(q.Scope, q.Name, q.Limit, true).ETag()
+		info.ETag = precondition.QuotaETag(q)
 		if q.Usage >= 0 {
 			info.Usage = &q.Usage
 		}

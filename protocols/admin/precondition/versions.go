@@ -1,4 +1,4 @@
-package admin
+package precondition
 
 import (
 	"fmt"
@@ -25,9 +25,14 @@ func versionOf[T any](kind, name string, object *T, settings func(*T) any) rest.
 	return v
 }
 
+// nonNil makes an empty list encode alike on the node that has written it and on those that have decoded it.
+func nonNil(list []string) []string { return append([]string{}, list...) }
+
 func tenantVersion(state *catalog.State, at *objectAddress) rest.Version {
 	t, _ := state.Tenant(at.vhost)
-	return versionOf("tenant", at.vhost, t, func(t *kernel.Tenant) any { return metadataOf(t) })
+	return versionOf("tenant", at.vhost, t, func(t *kernel.Tenant) any {
+		return []any{t.Description, nonNil(t.Tags), t.DefaultQueueType}
+	})
 }
 
 func userVersion(state *catalog.State, at *objectAddress) rest.Version {
@@ -49,17 +54,17 @@ func revocationVersion(state *catalog.State, at *objectAddress) rest.Version {
 
 func permissionVersion(state *catalog.State, at *objectAddress) rest.Version {
 	p, _ := state.Permission(at.vhost, at.user)
-	return versionOf("permission of user", at.user, p, func(p *kernel.Permission) any { return describePermission(p) })
+	return versionOf("permission of user", at.user, p, func(p *kernel.Permission) any { return p })
 }
 
 // topicPermissionVersion covers all that GET lists. For a PUT, only the permission for its exchange counts as existing.
 func topicPermissionVersion(state *catalog.State, at *objectAddress) rest.Version {
-	var all []definitions.TopicPermission
-	state.TopicPermissionsOf(at.vhost, at.user, func(p *kernel.TopicPermission) { all = append(all, describeTopicPermission(p)) })
+	var all []*kernel.TopicPermission
+	state.TopicPermissionsOf(at.vhost, at.user, func(p *kernel.TopicPermission) { all = append(all, p) })
 
 	v := rest.Version{Object: fmt.Sprintf("the topic permission of user '%s'", at.user), Exists: len(all) > 0, Settings: all}
-	if req, ok := at.request.(*api.PutTopicPermissionRequest); ok {
-		_, v.Exists = state.TopicPermission(at.vhost, at.user, valueOf(req.Body.Exchange))
+	if req, ok := at.request.(*api.PutTopicPermissionRequest); ok && req.Body.Exchange != nil {
+		_, v.Exists = state.TopicPermission(at.vhost, at.user, *req.Body.Exchange)
 	}
 	return v
 }
@@ -72,6 +77,9 @@ func rulesVersion(state *catalog.State, at *objectAddress) rest.Version {
 func quotaVersion(scope quota.Scope, name string, limit int64, isSet bool) rest.Version {
 	return rest.Version{Object: fmt.Sprintf("the quota %s of %s", name, scope), Exists: isSet, Settings: []any{name, limit}}
 }
+
+// QuotaETag returns the ETag of a quota that is set.
+func QuotaETag(q *quota.Quota) string { return quotaVersion(q.Scope, q.Name, q.Limit, true).ETag() }
 
 func storedQuotaVersion(state *catalog.State, scope quota.Scope, name string) rest.Version {
 	limit, isSet := quota.SetIn(state, scope)[name]
@@ -101,7 +109,7 @@ func shovelVersion(state *catalog.State, at *objectAddress) rest.Version {
 // The index is never older than the state.
 func routeVersion(_ *catalog.State, at *objectAddress) rest.Version {
 	var g *catalog.ShareGroup
-	if t, ok := at.s.broker.View.Tenant(at.vhost); ok {
+	if t, ok := at.broker.View.Tenant(at.vhost); ok {
 		g, _ = t.Routes().Get(at.name)
 	}
 	return versionOf("route", at.name, g, func(g *catalog.ShareGroup) any { return definitions.DescribeRoute(g.Route, "") })
@@ -134,9 +142,12 @@ func queueVersion(state *catalog.State, at *objectAddress) rest.Version {
 		g = nil
 	}
 	return versionOf("queue", at.name, g, func(g *catalog.ShareGroup) any {
-		q := valueOf(g.Queue)
+		q := g.Queue
 		if addr.IsOwn() {
-			q = valueOf(t.Queue)
+			q = t.Queue
+		}
+		if q == nil { // a client has joined it, but none has declared it
+			return nil
 		}
 		return []any{q.Type, q.Durable, q.AutoDelete, q.Exclusive, fieldtable.ObjectOf(q.Arguments)}
 	})
@@ -145,7 +156,9 @@ func queueVersion(state *catalog.State, at *objectAddress) rest.Version {
 func policyVersion(operator bool) versionReader {
 	return func(state *catalog.State, at *objectAddress) rest.Version {
 		p, _ := state.Policy(at.vhost, operator, at.name)
-		return versionOf("policy", at.name, p, func(p *kernel.Policy) any { return at.s.policyInfo(p) })
+		return versionOf("policy", at.name, p, func(p *kernel.Policy) any {
+			return []any{p.Pattern, p.ApplyTo, p.Priority, fieldtable.ObjectOf(p.Definition)}
+		})
 	}
 }
 
