@@ -218,6 +218,8 @@ func (l *sessionList) sendSorted() error {
 
 	l.markMissing()
 	rows := l.describe(sessions)
+	// This order decides between rows that are equal in the sort column.
+	slices.SortStableFunc(rows, func(a, b api.MQTTSession) int { return rest.CompareNames(a.ClientID, b.ClientID) })
 	return rest.Items(rows, func(s *api.MQTTSession) string { return s.ClientID }).Send(l.c.Request)
 }
 

@@ -194,6 +194,8 @@ async function userWithFewRights(page) {
   await logIn(page, "viewer", "viewer");
 
   await page.goto(`${origin}/#/flow?vhost=other`);
+  await page.getByText("The tenant other does not exist, or you have no access to it.").waitFor();
+  await page.getByRole("link", { name: "Show your tenants" }).click();
   await page.getByText("Tenant /").waitFor();
   await page.locator(".flow-box", { hasText: /(59|60) queues/ }).waitFor();
   assert.ok(!(await boxNames(page)).includes("foreign"), "the map shows a queue of another tenant");

@@ -7,9 +7,27 @@ const { chromium } = require("playwright-core");
 
 const origin = `http://${process.argv[2]}`;
 
+/** Whether the broker is a cluster of three nodes of which the third is suspended. */
+const hasHungNode = process.env.HAS_HUNG_NODE === "true";
+
+/** Calls during while the node that serves the console is suspended. The test names its process in $CONSOLE_PID. */
+async function whileHung(during) {
+  const pid = Number(process.env.CONSOLE_PID);
+  assert.ok(pid > 1, "the test has not named the node's process");
+  process.kill(pid, "SIGSTOP");
+  try {
+    await during();
+  } finally {
+    process.kill(pid, "SIGCONT");
+  }
+}
+
+/** Sends a request as guest, and returns the decoded answer. It fails unless the request succeeds. */
 async function api(method, path, body) {
   const response = await fetch(`${origin}/api/${path}`, { method, body: JSON.stringify(body), headers: { Authorization: "Basic " + btoa("guest:guest") } });
-  assert.ok(response.ok, `${method} ${path}: ${await response.text()}`);
+  const text = await response.text();
+  assert.ok(response.ok, `${method} ${path}: ${text}`);
+  return text ? JSON.parse(text) : null;
 }
 
 async function logIn(page, name, password) {
@@ -101,4 +119,4 @@ async function browse(test) {
 /** Calls test with a page on which guest has logged in, and then ends the process. */
 const run = (test) => browse(test).then(() => process.exit(0), (error) => { console.error(error); process.exit(1); });
 
-module.exports = { api, checkAccessibility, entries, eventually, logIn, openPage, origin, run, screenshot };
+module.exports = { api, checkAccessibility, entries, eventually, hasHungNode, logIn, openPage, origin, run, screenshot, whileHung };

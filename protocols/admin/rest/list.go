@@ -205,12 +205,12 @@ func (k *sortKey) set(v reflect.Value) {
 
 func (k sortKey) compare(o sortKey) int {
 	return cmp.Or(cmp.Compare(k.class, o.class), cmp.Compare(k.number, o.number),
-		compareNames(k.text, o.text), cmp.Compare(k.row, o.row))
+		CompareNames(k.text, o.text), cmp.Compare(k.row, o.row))
 }
 
-// compareNames orders texts by their bytes, except that a run of digits comes before a longer run, so that "q2"
+// CompareNames orders texts by their bytes, except that a run of digits comes before a longer run, so that "q2"
 // precedes "q10".
-func compareNames(a, b string) int {
+func CompareNames(a, b string) int {
 	const digits = "0123456789"
 	for a != "" && b != "" {
 		inA, inB := len(a)-len(strings.TrimLeft(a, digits)), len(b)-len(strings.TrimLeft(b, digits))

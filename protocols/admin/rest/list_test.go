@@ -101,7 +101,7 @@ func TestNamesSortWithTwoBeforeTen(t *testing.T) {
 	ordered := []string{"", "2", "10", "q", "q-1", "q1", "q1a", "q2", "q2.9", "q2.10", "q02", "q10", "qa"}
 	for i, a := range ordered {
 		for j, b := range ordered {
-			if got, want := compareNames(a, b), min(max(i-j, -1), 1); got != want {
+			if got, want := CompareNames(a, b), min(max(i-j, -1), 1); got != want {
 				t.Errorf("compare %q with %q: got %d, want %d", a, b, got, want)
 			}
 		}

@@ -1,10 +1,11 @@
 // Entry point: the login form, the navigation and the table of pages.
 import { render } from "./lib/preact.js";
 import { useEffect, useErrorBoundary, useRef, useState } from "./lib/preact-hooks.js";
-import { hasRole, logIn, logOut, request, restoreSession, session, takeProvider, useApi, usePolling } from "./api.js";
+import { hasRole, logIn, logOut, request, restoreSession, session, takeProvider, usePolling } from "./api.js";
 import { Alert, Button, Empty, Icon, Loading, html } from "./components.js";
 import { Dialogs, notify } from "./dialogs.js";
-import { compareNames } from "./format.js";
+import { compareNames, dateTime } from "./format.js";
+import { shortcomings } from "./freshness.js";
 import { ClientEvents } from "./pages/client-events.js";
 import { Cluster } from "./pages/cluster.js";
 import { Connection, Connections } from "./pages/connections.js";
@@ -31,13 +32,14 @@ import { Identities, Role, Roles } from "./pages/roles.js";
 import { Rules } from "./pages/rules.js";
 import { User, Users, VirtualHosts } from "./pages/users.js";
 import { finishSSO, listProviders, ssoError, startSSO } from "./sso.js";
-import { href, route, selectedVhost, setQuery, theme, toggleTheme, vhosts } from "./state.js";
+import { href, hrefWith, route, selectedVhost, theme, toggleTheme, vhosts } from "./state.js";
 
 // The entries of the menu. Each leads to the first of its pages that the user may see, and tabs lead to the others.
 // A page's detail view is shown if the route has more segments, and receives them as args.
+// A page with oneTenant has nothing to show to a user without a tenant.
 const menu = [
   { title: "Overview", icon: "layout-dashboard", pages: [{ segment: "", title: "Overview", list: Overview }] },
-  { title: "Flow map", icon: "workflow", pages: [{ segment: "flow", title: "Flow map", list: Flow }] },
+  { title: "Flow map", icon: "workflow", pages: [{ segment: "flow", title: "Flow map", list: Flow, oneTenant: true }] },
   { title: "Queues", icon: "layers", pages: [{ segment: "queues", title: "Queues", list: Queues, detail: Queue }] },
   {
     title: "Topics",
@@ -51,15 +53,15 @@ const menu = [
       { segment: "exchanges", title: "Exchanges", list: Exchanges, detail: Exchange },
       { segment: "routes", title: "Routes", list: Routes },
       { segment: "shovels", title: "Shovels", list: Shovels },
-      { segment: "route-test", title: "Route test", list: RouteTest },
+      { segment: "route-test", title: "Route test", list: RouteTest, oneTenant: true },
     ],
   },
   {
     title: "MQTT",
     icon: "radio-tower",
     pages: [
-      { segment: "tree", title: "Topic tree", list: TopicTree },
-      { segment: "retained", title: "Retained messages", list: Retained },
+      { segment: "tree", title: "Topic tree", list: TopicTree, oneTenant: true },
+      { segment: "retained", title: "Retained messages", list: Retained, oneTenant: true },
       { segment: "sessions", title: "MQTT sessions", list: Sessions, detail: Session },
     ],
   },
@@ -149,9 +151,33 @@ function Login() {
     </main>`;
 }
 
-/** Shows the cluster's alarms on the pages without the list of problems. The health check reports them with status 503. */
+/** Says since when the page has not been refreshed, or whose part of it is missing. */
+function Freshness() {
+  const all = shortcomings.use();
+  const [stale] = all.filter(({ error }) => error).sort((a, b) => b.since - a.since);
+  const missing = [...new Set(all.flatMap((shortcoming) => shortcoming.missing ?? []))];
+  if (stale) {
+    const since = dateTime(stale.since).slice(Date.now() - stale.since < 12 * 3600e3 ? 11 : 0, 19);
+    return html`<div class="stale"><${Alert}><strong>Not refreshed since ${since}.</strong> ${stale.error.message}<//></div>`;
+  }
+  return (
+    missing.length > 0 &&
+    html`<p class="alert alert-warning incomplete">No answer from ${missing.join(", ")}. This page may be incomplete.</p>`
+  );
+}
+
+/** Resolves to the cluster's alarms. The health check reports them with status 503. */
+function loadAlarms(signal) {
+  if (!hasRole("monitoring")) return [];
+  return request("GET", "health/checks/alarms", { signal }).then(
+    () => [],
+    (error) => (error.status ? (error.body?.alarms ?? []) : Promise.reject(error)),
+  );
+}
+
+/** Shows the alarms on the pages without the list of problems. */
 function Alarms() {
-  const alarms = useApi(hasRole("monitoring") ? "health/checks/alarms" : null, 10000).error?.body?.alarms ?? [];
+  const alarms = usePolling(loadAlarms, [], 10000).data ?? [];
   return alarms.map(
     (alarm) =>
       html`<${Alert}><strong><span class="text-capitalize">${alarm.resource}</span> alarm</strong> on ${alarm.node}: ${alarm.detail}<//>`,
@@ -192,11 +218,28 @@ function Content({ page, args }) {
   return View ? html`<${View} args=${args} />` : html`<${Empty} icon="search" title="Page not found" />`;
 }
 
-async function loadVhosts(signal) {
+/** Loads the user's tenants. Resolves to {unknown}, the first of the named tenants that is none of them. */
+async function loadVhosts(named, signal) {
   const names = (await request("GET", "vhosts?columns=name", { signal })).map((vhost) => vhost.name);
-  if (!names.includes(selectedVhost.get())) selectedVhost.set("");
   vhosts.set(names.toSorted(compareNames));
-  return names;
+  return { unknown: named.find((name) => !names.includes(name)) };
+}
+
+/** Returns what to show instead of a page that cannot be shown for the named tenants, or null. */
+function tenantObstacle(page, named, { data, error }) {
+  if (named.includes(data?.unknown)) {
+    return html`
+      <${Empty} icon="shield" title="No such tenant">
+        The tenant ${data.unknown} does not exist, or you have no access to it.
+        ${" "}<a href=${hrefWith({ tenant: null, vhost: null })}>Show your tenants</a>
+      <//>`;
+  }
+  if (page?.list === Cluster || page?.list === Overview) return null; // they work without a quorum
+  if (!data && !error) return html`<${Loading} />`;
+  if (!page?.oneTenant || named.length || vhosts.get().length) return null;
+  return error
+    ? html`<${Alert}>${error.message}<//>`
+    : html`<${Empty} icon="shield" title="You have access to no tenant" />`;
 }
 
 function Shell({ user }) {
@@ -208,8 +251,9 @@ function Shell({ user }) {
   const entry = menu.find((e) => e.pages.some((p) => p.segment === segment));
   const page = entry?.pages.find((p) => p.segment === segment);
   const [names, selected, dark] = [vhosts.use(), selectedVhost.use(), theme.use() === "dark"];
-  const { data, error } = usePolling(loadVhosts, [], 30000);
-  const ready = data || error || page?.list === Cluster || page?.list === Overview; // the cluster page and the problems work without a quorum
+  const named = [query.tenant, query.vhost].filter(Boolean);
+  const unlisted = named.filter((name) => !names.includes(name)); // they may have been created since the last poll
+  const tenants = usePolling((signal) => loadVhosts(named, signal), [unlisted.join()], 30000);
 
   const main = useRef();
   useEffect(() => {
@@ -218,17 +262,16 @@ function Shell({ user }) {
   }, [path]);
 
   function selectVhost(event) {
-    selectedVhost.set(event.target.value);
-    setQuery({ page: null, vhost: null, focus: null });
+    location.hash = hrefWith({ tenant: event.target.value, vhost: null, page: null, cursor: null, focus: null });
   }
   return html`
     <div class="shell">
       <button class="visually-hidden-focusable skip btn btn-primary" onClick=${() => main.current.focus()}>Skip to content</button>
       <aside>
-        <a href="#/"><${Brand} /></a>
+        <a href=${href("")}><${Brand} /></a>
         <select class="form-select form-select-sm" aria-label="Tenant filter" value=${selected} onChange=${selectVhost}>
           <option value="">All tenants</option>
-          ${names.map((name) => html`<option value=${name}>${name}</option>`)}
+          ${[...new Set([...names, selected])].filter(Boolean).map((name) => html`<option value=${name}>${name}</option>`)}
         </select>
         <${Navigation} current=${entry} />
         <footer>
@@ -239,10 +282,11 @@ function Shell({ user }) {
         </footer>
       </aside>
       <main class="stack" ref=${main} tabindex="-1">
+        <${Freshness} />
         ${page?.list !== Overview && html`<${Alarms} />`}
         ${args.length === 0 && html`<${PageTabs} entry=${entry} current=${page} />`}
         <${PageProblems} key=${"problems of " + path} segments=${[segment, ...args]} />
-        ${ready ? html`<${Content} key=${[path, query.kind, selected].join("\0")} page=${page} args=${args} />` : html`<${Loading} />`}
+        ${tenantObstacle(page, named, tenants) ?? html`<${Content} key=${[path, query.kind, selected].join("\0")} page=${page} args=${args} />`}
       </main>
     </div>`;
 }

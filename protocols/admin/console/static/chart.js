@@ -114,22 +114,24 @@ function usePlot({ points, series, seconds, end, fitted }) {
     plot.current.batch(() => {
       plot.current.setData([
         shown.map((point) => point.timestamp / 1000),
-        ...series.map((s) => shown.map((point) => s.value(point) ?? null)),
+        ...series.map((s) => shown.map((point) => (point.isGap ? null : (s.value(point) ?? null)))),
       ]);
       plot.current.setScale("x", { min: end / 1000 - seconds, max: end / 1000 });
     });
   }, [shape, points, seconds, end]);
 
-  return { container, pointed: shown[cursor] };
+  return { container, pointed: shown[cursor]?.isGap ? undefined : shown[cursor] };
 }
 
-/** Adds a point without a value to each unusually long pause, where it interrupts the line. */
+/** Interrupts the line in each unusually long pause, and before each point that is marked with afterGap. */
 function withGaps(points) {
   const pauses = points.slice(1).map((point, i) => point.timestamp - points[i].timestamp);
   const usual = pauses.toSorted((a, b) => a - b)[Math.floor((pauses.length - 1) * 0.75)];
   const longest = Math.max(usual * gapFactor, minGap);
   return points.flatMap((point, i) =>
-    pauses[i] > longest ? [point, { timestamp: point.timestamp + pauses[i] / 2 }] : [point],
+    pauses[i] > longest || points[i + 1]?.afterGap
+      ? [point, { timestamp: point.timestamp + pauses[i] / 2, isGap: true }]
+      : [point],
   );
 }
 
@@ -138,10 +140,10 @@ export function FieldChart({ name, points, seconds, end }) {
   const stepped = points.every((point) => point.state);
   const fitted = useMemo(() => (stepped ? scaleOfStates(points) : scaleOf(points.map((p) => p.value))), [points]);
   const line = useMemo(() => withGaps(points), [points]);
-  const series = [{ color: "accent", stepped, value: (p) => (p.value == null ? null : fitted.position(p.value)) }];
+  const series = [{ color: "accent", stepped, value: (p) => fitted.position(p.value) }];
   const { container, pointed } = usePlot({ points: line, series, seconds, end, fitted });
 
-  const current = pointed?.value == null ? points.at(-1) : pointed;
+  const current = pointed ?? points.at(-1);
   const ticks = fitted.ticks.map((tick) => tick.label).join("; ");
   return html`
     <li>
@@ -158,7 +160,13 @@ export function FieldChart({ name, points, seconds, end }) {
  * The legend shows the values under the pointer, or else the latest.
  */
 export function Chart({ title, points, series, seconds, format = count, actions }) {
-  const { container, pointed } = usePlot({ points, series, seconds, end: points.at(-1)?.timestamp ?? Date.now() });
+  const line = useMemo(() => withGaps(points), [points]);
+  const { container, pointed } = usePlot({
+    points: line,
+    series,
+    seconds,
+    end: points.at(-1)?.timestamp ?? Date.now(),
+  });
   const current = pointed ?? points.at(-1);
   return html`
     <${Card} title=${title} actions=${pointed ? html`<span class="chart-time">${clock(current.timestamp / 1000, true)}</span>` : actions}>

@@ -4,8 +4,9 @@ import icons from "./lib/icons.js";
 import { h } from "./lib/preact.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
 import { useApi, withQuery } from "./api.js";
-import { compareNames, count, protocolNames } from "./format.js";
-import { href, route, selectedVhost, setQuery, vhosts } from "./state.js";
+import { count, protocolNames } from "./format.js";
+import { isOutage } from "./freshness.js";
+import { href, hrefWith, route, selectedVhost, setQuery, vhosts } from "./state.js";
 
 /** Tagged template for Preact elements. It creates DOM nodes directly and never parses values as HTML. */
 export const html = htm.bind(h);
@@ -161,13 +162,14 @@ export function Loading() {
   return html`<div class="empty" role="status"><span class="spinner-border spinner-border-sm" />Loading…</div>`;
 }
 
-/** Renders children(data) for a result of useApi, or its loading or error state. */
+/** Renders children(data) for a result of useApi, or its loading or error state. The shell reports old data. */
 export function Loaded({ result: { data, error }, children }) {
   if (error?.status === 404)
     return html`<${Empty} icon="search" title="Not found">It does not exist, or it has been deleted.<//>`;
   if (error?.status === 401) return html`<${Empty} icon="shield" title="Access denied">${error.message}<//>`;
+  const isReported = data != null && isOutage(error);
   return html`
-    ${error && html`<${Alert}>${error.message}${data != null && " The data below may be out of date."}<//>`}
+    ${error && !isReported && html`<${Alert}>${error.message}${data != null && " The data below may be out of date."}<//>`}
     ${data != null ? children(data) : !error && html`<${Loading} />`}`;
 }
 
@@ -185,14 +187,14 @@ export function Choice({ label, options, value, onChange }) {
 /** tabs maps names to [label, render]. The selected tab is part of the URL. */
 export function Tabs({ tabs }) {
   const names = Object.keys(tabs).filter((name) => tabs[name]);
-  const { path, query } = route.use();
+  const { segments, query } = route.use();
   const selected = names.includes(query.tab) ? query.tab : names[0];
   return html`
     <nav class="nav nav-underline" aria-label="Sections">
       ${names.map(
         (name) => html`
         <a class="nav-link ${name === selected ? "active" : ""}" aria-current=${name === selected ? "page" : null}
-          href=${withQuery("#/" + path, { kind: query.kind, tab: name })}>${tabs[name][0]}</a>`,
+          href=${withQuery(href(...segments), { kind: query.kind, tab: name })}>${tabs[name][0]}</a>`,
       )}
     </nav>
     <div class="stack" key=${selected}>${tabs[selected][1]()}</div>`;
@@ -253,6 +255,21 @@ export function vhostColumn() {
   );
 }
 
+/** Names the tenant of a page that shows only one. If the user has several, it offers the others. */
+export function TenantChoice({ vhost }) {
+  const names = vhosts.use();
+  if (names.length < 2 || selectedVhost.get() === vhost) return html`<${Muted}>Tenant ${vhost}<//>`;
+
+  function onChange(event) {
+    const parameter = selectedVhost.get() ? "tenant" : "vhost";
+    location.hash = hrefWith({ vhost: null, page: null, focus: null, [parameter]: event.target.value });
+  }
+  return html`
+    <select class="form-select form-select-sm tenant-choice" aria-label="Shown for" value=${vhost} onChange=${onChange}>
+      ${names.map((name) => html`<option value=${name}>Tenant ${name}</option>`)}
+    </select>`;
+}
+
 /** A search field that reports its text after a pause in typing. */
 export function Search({ label, value = "", onChange }) {
   const [text, setText] = useState(value);
@@ -280,11 +297,44 @@ export function Pager({ text, onPrevious, onNext }) {
     </div>`;
 }
 
+/** The footer of a list that is cut. children say what is left out, and onMore, if there is one, goes on. */
+export function Cut({ onMore, busy, action = "Show more", children }) {
+  return html`
+    <div class="card-footer">
+      <span>${children}</span>
+      ${onMore && html`<${Button} disabled=${busy} onClick=${onMore}>${action}<//>`}
+    </div>`;
+}
+
 const pageSize = 50;
+
+/** Returns the rows of the page that the address names, and the pager, which is false if there is only one page. */
+export function usePageOf(rows) {
+  const pages = Math.max(Math.ceil(rows.length / pageSize), 1);
+  const page = Math.min(Math.max(parseInt(route.use().query.page) || 1, 1), pages);
+  const first = (page - 1) * pageSize;
+  const shown = rows.slice(first, first + pageSize);
+  const goTo = (other) => (other >= 1 && other <= pages ? () => setQuery({ page: other }) : null);
+  const range = `${count(first + 1)}–${count(first + shown.length)} of ${count(rows.length)}`;
+  return [shown, pages > 1 && html`<${Pager} text=${range} onPrevious=${goTo(page - 1)} onNext=${goTo(page + 1)} />`];
+}
+
+/** A Table for a long array. With text(row), it has a search field. The search and the page are part of the URL. */
+export function PagedTable({ rows, noun, text, empty, ...table }) {
+  const { query } = route.use();
+  const search = text ? query.search : "";
+  const wanted = search?.trim().toLowerCase();
+  const [shown, pager] = usePageOf(wanted ? rows.filter((row) => text(row).toLowerCase().includes(wanted)) : rows);
+  const onSearch = (typed) => setQuery({ search: typed, page: null });
+  return html`
+    ${text && html`<div class="toolbar"><${Search} label="Search ${noun}" value=${search} onChange=${onSearch} /></div>`}
+    <${Table} ...${table} rows=${shown} empty=${wanted ? html`<${Empty} icon="search" title="No ${noun} match “${search}”" />` : empty} />
+    ${pager}`;
+}
 
 /**
  * A table of an API list. The server searches, sorts and pages; those settings are part of the URL.
- * keyField names the field in whose byte order the server pages a list that may be too long to sort.
+ * keyField names the field in whose byte order the server pages a list that is too long to sort.
  */
 export function List({
   url,
@@ -300,11 +350,13 @@ export function List({
 }) {
   const { search, sort, desc, cursor, page: pageText } = route.use().query;
   const page = Math.max(parseInt(pageText) || 1, 1);
-  const order = sort ?? columns.find((column) => column?.sort === "name")?.sort; // only a sorted list has 2 before 10
-  const inOrder = (rows) =>
-    keyField && !desc && (sort ?? keyField) === keyField
-      ? rows.toSorted((a, b) => compareNames(a[keyField], b[keyField]))
-      : rows;
+  const [tooLong, setTooLong] = useState(null); // the search whose matches the server has refused to sort
+  const isByKey = keyField && !desc && (sort ?? keyField) === keyField;
+  const isInByteOrder = isByKey && (Boolean(cursor) || tooLong === (search ?? ""));
+
+  // Only a sorted list has 2 before 10. Within a tenant, the server sorts by the key.
+  let order = sort ?? columns.find((column) => column?.sort === "name")?.sort;
+  if (isByKey) order = isInByteOrder ? null : "vhost";
   const result = useApi(
     withQuery(url, {
       page,
@@ -319,6 +371,10 @@ export function List({
   useEffect(() => {
     if (outOfRange) setQuery({ page: null });
   }, [outOfRange]);
+  const cannotSort = isByKey && !isInByteOrder && result.error?.status === 400;
+  useEffect(() => {
+    if (cannotSort) setTooLong(search ?? "");
+  }, [result.error]);
   const empty = result.data?.partial
     ? html`<${Empty} icon="search" title="No ${noun} found so far" />`
     : search
@@ -330,16 +386,16 @@ export function List({
         <${Search} label="Search ${noun}" value=${search} onChange=${(text) => setQuery({ search: text, page: null, cursor: null })} />
         <div class="actions">${actions}</div>
       </div>
-      <${Loaded} result=${outOfRange ? {} : result}>${(data) => {
+      <${Loaded} result=${outOfRange || cannotSort ? {} : result}>${(data) => {
         const first = (data.page - 1) * pageSize;
-        const range = `${count(first + 1)}–${count(first + data.item_count)} of ${data.partial ? "at least " : ""}${count(data.filtered_count)}${cursor ? " more" : ""}`;
+        const range = `${count(first + 1)}–${count(first + data.item_count)} of ${data.partial ? "at least " : ""}${count(data.filtered_count)}${cursor ? " more" : ""}${isInByteOrder ? ", in the order of their characters: 10 comes before 2" : ""}`;
         // A search of a long list stops early, and continues at the cursor.
         let onNext = data.cursor ? () => setQuery({ cursor: data.cursor, page: null }) : null;
         if (page < data.page_count) onNext = () => setQuery({ page: page + 1 });
         let onPrevious = cursor ? () => setQuery({ cursor: null }) : null;
         if (page > 1) onPrevious = () => setQuery({ page: page - 1 });
         return html`
-          <${Table} columns=${columns} rows=${inOrder(data.items)} rowKey=${rowKey} empty=${empty} sort=${sort} descending=${Boolean(desc)}
+          <${Table} columns=${columns} rows=${data.items} rowKey=${rowKey} empty=${empty} sort=${sort} descending=${Boolean(desc)}
             onSort=${data.total_count > maxSorted ? null : (field, descending) => setQuery({ sort: field, desc: descending, page: null, cursor: null })} />
           ${data.missing_data_groups && html`<div class="toolbar"><${Muted}>The ${noun} in data group ${data.missing_data_groups.join(", ")} are missing: no leader answered.<//></div>`}
           ${

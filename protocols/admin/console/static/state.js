@@ -22,7 +22,7 @@ export function createStore(value) {
 }
 
 function parseLocation() {
-  const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
+  const [path, query] = location.hash.replace(/^#\/?/, "").split(/\?(.*)/);
   try {
     return {
       path,
@@ -38,28 +38,54 @@ function parseLocation() {
 export const route = createStore(parseLocation());
 addEventListener("hashchange", () => route.set(parseLocation()));
 
-/** Returns the link to a page. */
-export const href = (...segments) => "#/" + segments.map(encodeURIComponent).join("/");
+/** Returns the link to a page. It keeps the selected tenant. */
+export function href(...segments) {
+  const tenant = selectedVhost.get();
+  return `#/${segments.map(encodeURIComponent).join("/")}${tenant ? `?${new URLSearchParams({ tenant })}` : ""}`;
+}
 
 export function navigate(...segments) {
   location.hash = href(...segments);
 }
 
-/** Changes query parameters without adding to the browser's history. Empty values are removed. */
-export function setQuery(changes) {
+/** Returns the link to the current page with some query parameters changed. Empty values are removed. */
+export function hrefWith(changes) {
   const query = new URLSearchParams(Object.entries({ ...route.get().query, ...changes }).filter(([, value]) => value));
-  history.replaceState(null, "", `#/${route.get().path}${query.size ? "?" + query : ""}`);
+  return `#/${route.get().path}${query.size ? "?" + query : ""}`;
+}
+
+/** Changes query parameters as hrefWith does, without adding to the browser's history. */
+export function setQuery(changes) {
+  if (parseLocation().path !== route.get().path) return; // the user has just left the page
+  history.replaceState(null, "", hrefWith(changes));
   route.set(parseLocation());
 }
 
 /** The names of the tenants that the user can see. */
 export const vhosts = createStore([]);
 
-/** The tenant that lists are restricted to, or "" for all. */
-export const selectedVhost = createStore("");
+/** The tenant that lists are restricted to, or "" for all. It is the parameter tenant of the address. */
+export const selectedVhost = {
+  get: () => route.get().query.tenant ?? "",
+  use: () => route.use().query.tenant ?? "",
+};
 
-/** Returns the selected tenant, or the first if all are selected. */
-export const defaultVhost = () => selectedVhost.get() || vhosts.get()[0];
+/** Returns the tenant that the address names for this page, or else the selected one, or else the first. */
+export const defaultVhost = () => route.get().query.vhost || selectedVhost.get() || vhosts.get()[0];
+
+/**
+ * Returns the tenant of a page that shows only one, and writes it into the address. Otherwise the same address would
+ * lead to another tenant for another user, or after a tenant has been created.
+ * @returns {string}
+ */
+export function usePageTenant() {
+  const { query } = route.use();
+  const vhost = defaultVhost();
+  useLayoutEffect(() => {
+    if (vhost && !query.vhost && !query.tenant) setQuery({ vhost });
+  }, [vhost, query]);
+  return vhost;
+}
 
 /** Restricts the path of a list to the selected tenant. */
 export const inSelectedVhost = (url) =>
