@@ -2051,6 +2051,31 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/MemoryList'}}}
         default: {$ref: '#/components/responses/Error'}
+  /api/mqtt/retained-topics/{vhost}:
+    get:
+      operationId: getMqttRetainedTopicsByVhost
+      tags: [MQTT]
+      summary: List the names of the topics that have a retained message
+      description: Needs the tag management. Refuses unknown input.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - name: filter
+          in: query
+          description: 'An MQTT topic filter; # by default.'
+          schema: {type: string}
+        - name: search
+          in: query
+          description: Keeps the topics that contain this text, ignoring case.
+          schema: {type: string}
+        - name: after
+          in: query
+          description: The field after of the previous response.
+          schema: {type: string}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/RetainedTopics'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/mqtt/retained/{vhost}:
     get:
       operationId: getMqttRetainedByVhost
@@ -2075,6 +2100,10 @@ paths:
           in: query
           description: The last topic of the previous response.
           schema: {type: string}
+        - name: topic
+          in: query
+          description: topic are up to 100 topic names whose messages are listed, in this order, instead of those of a filter.
+          schema: {type: array, items: {type: string}}
       responses:
         "200":
           description: OK
@@ -2196,6 +2225,14 @@ paths:
           description: 'An MQTT topic filter; # by default.'
           schema: {type: string}
         - {name: topic, in: query, schema: {type: string}}
+        - name: search
+          in: query
+          description: Keeps the topics of the filter that contain this text, ignoring case.
+          schema: {type: string}
+        - name: whole
+          in: query
+          description: whole gives whole payloads for the topics of the filter that contain this text, up to 256 KiB in a line.
+          schema: {type: string}
       responses:
         "200":
           description: OK
@@ -5485,6 +5522,10 @@ components:
     Exchange:
       type: object
       properties:
+        alternate_exchange:
+          type: string
+          description: alternate_exchange is the alternate exchange that the arguments name, or else the policy.
+          x-omitempty: true
         arguments: {type: object, nullable: true, additionalProperties: true}
         auto_delete: {type: boolean}
         durable: {type: boolean}
@@ -5499,6 +5540,10 @@ components:
     ExchangeDetails:
       type: object
       properties:
+        alternate_exchange:
+          type: string
+          description: alternate_exchange is the alternate exchange that the arguments name, or else the policy.
+          x-omitempty: true
         arguments: {type: object, nullable: true, additionalProperties: true}
         auto_delete: {type: boolean}
         durable: {type: boolean}
@@ -6158,6 +6203,14 @@ components:
     MQTTSubscription:
       type: object
       properties:
+        decision:
+          type: string
+          description: decision names the missing permission and the rule. Only administrators get it.
+          x-omitempty: true
+        denied:
+          type: string
+          description: denied is all if the subscription gets none of the messages in question, and some if it may get a part.
+          x-omitempty: true
         filter: {type: string}
         messages_ready: {type: integer, format: int64}
         messages_unacknowledged: {type: integer, format: int64}
@@ -7111,6 +7164,14 @@ components:
       properties:
         messages: {type: array, nullable: true, items: {$ref: '#/components/schemas/Retained'}}
         more: {type: boolean}
+    RetainedTopics:
+      type: object
+      properties:
+        after:
+          type: string
+          description: Continues the list. It is absent at the end.
+          x-omitempty: true
+        topics: {type: array, nullable: true, items: {type: string}}
     Retried:
       type: object
       properties:
@@ -7272,6 +7333,14 @@ components:
       properties:
         client_id: {type: string}
         connected: {type: boolean}
+        decision:
+          type: string
+          description: decision names the missing permission and the rule. Only administrators get it.
+          x-omitempty: true
+        denied:
+          type: string
+          description: denied is all if the subscription gets none of the messages in question, and some if it may get a part.
+          x-omitempty: true
         filter: {type: string}
         qos: {type: integer, maximum: 4294967295, minimum: 0}
         storage: {type: string, description: session or memory}
@@ -7287,6 +7356,11 @@ components:
           type: array
           description: nearest_bindings has up to five bindings that the message does not follow, the most similar key first. It is absent if the message reaches a queue, topic or subscription.
           items: {$ref: '#/components/schemas/RouteStep'}
+          x-omitempty: true
+        nearest_subscriptions:
+          type: array
+          description: nearest_subscriptions has up to five subscriptions that do not match, the most similar filter first. They are those of client_id, or else of a client whose ID is a level of the topic. It is absent if a subscription matches.
+          items: {$ref: '#/components/schemas/RouteSubscriber'}
           x-omitempty: true
         refused:
           type: string
@@ -7611,18 +7685,16 @@ components:
     TopicActivity:
       type: object
       properties:
-        content_encoding:
-          type: string
-          description: Set under the same conditions as content_type.
-          x-omitempty: true
-        content_type:
-          type: string
-          description: content_type is the content type of the last message of the interval. It is set only when a single topic is watched.
-          x-omitempty: true
+        content_encoding: {type: string, x-omitempty: true}
+        content_type: {type: string, x-omitempty: true}
         messages: {type: integer, format: int64}
         payload: {type: string}
         payload_bytes: {type: integer, description: the size of the payload before truncation}
         payload_encoding: {type: string, description: '"string", or "base64" if the payload is not UTF-8'}
+        retain:
+          type: boolean
+          description: retain, content_type and content_encoding are those of the last message of the interval.
+          x-omitempty: true
         topic: {type: string}
         truncated: {type: boolean}
     TopicActivityLine:

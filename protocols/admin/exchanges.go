@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -8,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -21,6 +23,9 @@ func (s *Server) exchangeInfo(x *kernel.Exchange, traffic map[status.ExchangeNam
 	m := traffic[status.ExchangeName{Tenant: x.Tenant, Name: x.Name}]
 	stats.In, stats.InDetails = counter(m, statuspb.Published)
 	stats.Out, stats.OutDetails = counter(m, statuspb.Routed)
+	applied := s.exchangePolicy(x)
+	value, _ := policy.Value(applied, policy.AlternateExchange)
+	alternate, _ := value.(string)
 	return api.Exchange{
 		Name:         x.Name,
 		VHost:        x.Tenant,
@@ -29,9 +34,10 @@ func (s *Server) exchangeInfo(x *kernel.Exchange, traffic map[status.ExchangeNam
 		AutoDelete:   x.AutoDelete,
 		Internal:     x.Internal,
 		Arguments:    fieldtable.ObjectOf(x.Arguments),
-		Policy:       policyName(s.exchangePolicy(x)),
+		Policy:       policyName(applied),
 		MessageStats: stats,
 		Log:          s.exchangeLog(x.Tenant, x.Name),
+		Alternate:    cmp.Or(x.Text(kernel.ArgAlternate), alternate),
 	}
 }
 

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -19,6 +18,10 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	if err != nil {
 		return err
 	}
+	filters, err := retainedFilters(req)
+	if err != nil {
+		return err
+	}
 	if err := c.Reserve(messagesMemory); err != nil {
 		return err
 	}
@@ -26,20 +29,25 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 	messages := []api.Retained{}
 	bytes := 0
 	more := false
-	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
-		return c.s.broker.Retained.Browse(c.ctx, conn.Client, cmp.Or(req.Filter, "#"), req.After,
-			func(topic string, r *kernel.Record) bool {
-				// The limits are checked at the next message, so more is set only if another message exists.
-				more = len(messages) == limits.count || bytes >= maxBrowseBytes
-				if more {
-					return false
-				}
+	add := func(topic string, r *kernel.Record) bool {
+		// The limits are checked at the next message, so more is set only if another message exists.
+		more = len(messages) == limits.count || bytes >= maxBrowseBytes
+		if more {
+			return false
+		}
 
-				info := describeRetained(topic, r, limits.truncate)
-				messages = append(messages, info)
-				bytes += retainedMemory(&info)
-				return true
-			})
+		info := describeRetained(topic, r, limits.truncate)
+		messages = append(messages, info)
+		bytes += retainedMemory(&info)
+		return true
+	}
+	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+		for _, filter := range filters {
+			if err := c.s.broker.Retained.Browse(c.ctx, conn.Client, filter, req.After, add); err != nil || more {
+				return err
+			}
+		}
+		return nil
 	})
 	if err != nil {
 		return err

@@ -1,10 +1,12 @@
 package admin
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
@@ -125,22 +127,46 @@ func getMQTTSession(c *caller, req *api.MQTTSessionPath) (*api.MQTTSessionDetail
 	}
 	details, incomplete := c.describeSubscriptions(subs)
 	info.Incomplete = info.Incomplete || incomplete
+	c.markDeniedFilters(&info, details)
 	return &api.MQTTSessionDetails{MQTTSession: info, Details: details}, nil
 }
 
 // deleteMQTTSession deletes a session by acting like a client that connects with a clean start and then disconnects.
 // The session's owner or an administrator may do that. A client that is connected to the session is disconnected.
 func deleteMQTTSession(c *caller, req *api.MQTTSessionPath) (api.NoContent, error) {
-	if _, _, err := c.mqttSession(req); err != nil {
+	info, _, err := c.mqttSession(req)
+	if err != nil {
 		return api.NoContent{}, err
 	}
 
-	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+	reason := fmt.Sprintf("user '%s' has deleted the session", c.user.Name)
+	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+		c.disconnectSession(req, reason)
 		s, _, err := conn.AttachSession(c.ctx, session.Request{ClientID: req.Client, Clean: true}, nil)
 		if err == nil {
 			s.Close()
 		}
 		return err
 	})
+	if err == nil {
+		who := clientevent.Client{Protocol: "mqtt", Tenant: req.VHost, User: info.User, ID: req.Client}
+		c.s.broker.ClientEvents().Add(who, nil, clientevent.SessionDeleted, reason)
+	}
 	return api.NoContent{}, err
+}
+
+// disconnectSession closes the connection of a session, if the user may. Its client and the client events then get
+// the reason, instead of a takeover, which would point to a second client with the same ID.
+func (c *caller) disconnectSession(path *api.MQTTSessionPath, reason string) {
+	s, ok := c.s.status.Session(path.VHost, path.Client)
+	if !ok {
+		return
+	}
+	sessions := []status.Session{s}
+	c.s.status.DescribeSessions(c.ctx, sessions, false)
+	d := sessions[0].Description
+	mayClose := string(d.GetOwner()) == c.user.Name || c.hasRole(api.RoleAdministrator)
+	if d.GetConnection() != 0 && mayClose {
+		_ = c.s.status.CloseConnection(c.ctx, kernel.ConnectionID(d.Connection), reason) // the takeover closes it otherwise
+	}
 }

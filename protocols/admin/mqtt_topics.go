@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -22,17 +23,19 @@ const (
 	watchedPayload = 250
 	// wholePayload replaces watchedPayload in a watch of one topic.
 	wholePayload = 256<<10 - utf8.UTFMax
+	// minWatchInterval is the shortest time between two lines. It bounds the work that a watch causes.
+	minWatchInterval = 25 * time.Millisecond
 )
 
 // watchTopics subscribes to a filter for some seconds, and writes a line
-// of JSON once it has subscribed and then each second.
+// of JSON once it has subscribed and then each second, or sooner if many topics have messages.
 func watchTopics(c *httpCaller, req *api.WatchTopicsRequest) error {
 	seconds, err := intParameter("seconds", req.Seconds, 1, 1, maxWatchSeconds)
 	if err != nil {
 		return err
 	}
-	if req.Filter != "" && req.Topic != "" {
-		return rest.BadRequest("give either filter or topic")
+	if req.Topic != "" && req.Filter+req.Search+req.Whole != "" {
+		return rest.BadRequest("give either filter or topic; search and whole apply to a filter")
 	}
 	if !c.s.watches.start(c.user.Name) {
 		return rest.NewError(http.StatusTooManyRequests, "too_many_requests", "Too many topic trees are open; close one")
@@ -47,11 +50,7 @@ func watchTopics(c *httpCaller, req *api.WatchTopicsRequest) error {
 	}
 	defer conn.Close()
 
-	watch, name, limit := conn.WatchTopics, cmp.Or(req.Filter, "#"), watchedPayload
-	if req.Topic != "" {
-		watch, name, limit = conn.WatchTopic, req.Topic, wholePayload
-	}
-	w, err := watch(ctx, name)
+	w, err := startWatch(ctx, conn, req)
 	if err != nil {
 		return err
 	}
@@ -61,18 +60,30 @@ func watchTopics(c *httpCaller, req *api.WatchTopicsRequest) error {
 	rest.SetJSONHeaders(c.w)
 	c.Header().Set("Content-Type", "application/x-ndjson")
 	c.Header().Set("X-Accel-Buffering", "no") // nginx would hold the lines back
-	streamActivity(ctx, c.w, w, seconds, limit)
+	streamActivity(ctx, c.w, w, seconds, req)
 	return nil
+}
+
+func startWatch(ctx context.Context, conn *broker.Conn, req *api.WatchTopicsRequest) (*broker.TopicWatch, error) {
+	if req.Topic != "" {
+		return conn.WatchTopic(ctx, req.Topic)
+	}
+
+	options := broker.WatchOptions{Select: topicSearch(req.Search)}
+	if req.Whole != "" {
+		options.Whole = func(topic string) bool { return strings.Contains(topic, req.Whole) }
+	}
+	return conn.WatchTopics(ctx, cmp.Or(req.Filter, "#"), options)
 }
 
 // streamActivity writes the lines of a watch. It ends early, without reporting an error, if the client leaves or loses
 // its permission. The client's next request then gets the error.
-func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.TopicWatch, seconds, limit int) {
+func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.TopicWatch, seconds int, req *api.WatchTopicsRequest) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 
 	last := time.Now()
-	for n := 0; ; n++ {
+	for n := 0; ; {
 		topics, omitted, err := w.Take()
 		if err != nil {
 			return
@@ -80,7 +91,7 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 		now := time.Now()
 		line := api.TopicActivityLine{
 			Millis:  now.Sub(last).Milliseconds(),
-			Topics:  describeActivity(topics, limit),
+			Topics:  describeActivity(topics, req),
 			Omitted: omitted,
 		}
 		last = now
@@ -90,15 +101,23 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 
 		select {
 		case <-tick.C:
+			n++
+		case <-w.Filling():
+			time.Sleep(time.Until(last.Add(minWatchInterval)))
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func describeActivity(topics map[string]*broker.TopicActivity, limit int) []api.TopicActivity {
+func describeActivity(topics map[string]*broker.TopicActivity, req *api.WatchTopicsRequest) []api.TopicActivity {
 	list := make([]api.TopicActivity, 0, len(topics))
 	for name, a := range topics {
+		limit := watchedPayload
+		if req.Topic != "" || (req.Whole != "" && strings.Contains(name, req.Whole) && len(a.Value) == a.Size) {
+			limit = wholePayload
+		}
+
 		item := api.TopicActivity{
 			Topic:           name,
 			Messages:        1,
@@ -113,6 +132,7 @@ func describeActivity(topics map[string]*broker.TopicActivity, limit int) []api.
 		item.Messages = a.Messages - int64(len(a.Earlier))
 		item.Excerpt = describePayload(a.Value, limit)
 		item.Bytes = a.Size
+		item.Retain = a.Retain
 		list = append(list, item)
 	}
 	return list

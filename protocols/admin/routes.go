@@ -354,6 +354,7 @@ func addOperations(r *rest.Router[*caller]) {
 	rest.Handle(r, api.GetMQTTSession, getMQTTSession)
 	rest.Handle(r, api.DeleteMQTTSession, deleteMQTTSession)
 	handleRaw(r, api.WatchTopics, watchTopics)
+	rest.Handle(r, api.ListRetainedTopics, listRetainedTopics)
 	handleRaw(r, api.ListRetained, listRetained)
 	rest.Handle(r, api.DeleteRetained, deleteRetained)
 

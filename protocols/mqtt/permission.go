@@ -1,6 +1,8 @@
 package mqtt
 
 import (
+	"fmt"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -13,7 +15,30 @@ func (s *sender) withholds(sub *subscriber, topic string) bool {
 		return false
 	}
 	s.discard(kernel.DiscardReadDenied, topic)
+	s.conn.recordDeniedDelivery(sub, topic)
 	return true
+}
+
+// recordDeniedDelivery adds a client event for the first message that a subscription is denied, and shows the later
+// ones in a trace. The event does not name the topic, because the user can read its own events. Only a subscription
+// that can get no message at all counts as a problem. The caller holds sender.mu.
+func (c *conn) recordDeniedDelivery(sub *subscriber, topic string) {
+	if sub.wasDenied {
+		if c.tap.On() {
+			reason := fmt.Sprintf("the user may not read the topic '%.*s'", maxEventTopic, topic)
+			c.tap.Event(c.who(), c.net.RemoteAddr(), clientevent.DeliveryDenied, reason)
+		}
+		return
+	}
+
+	sub.wasDenied = true
+	reason := fmt.Sprintf("the subscription '%.*s' misses the messages on topics that the user may not read", maxEventTopic, sub.filter)
+	var cause error
+	if !kernel.HasWildcard(sub.filter) {
+		reason = fmt.Sprintf("the subscription '%.*s' gets no messages, because the user may not read that topic", maxEventTopic, sub.filter)
+		cause = &kernel.Error{Code: kernel.CodeAccessRefused, Cause: kernel.CauseDenied, Detail: reason}
+	}
+	c.record(clientevent.DeliveryDenied, reason, cause)
 }
 
 // isDenial reports whether an MQTT 3 publish failed for a permission that the user definitely lacks,

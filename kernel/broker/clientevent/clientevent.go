@@ -26,6 +26,8 @@ const (
 	SubscribeRefused Kind = "subscribe_refused"
 	PublishRefused   Kind = "publish_refused"
 	RequestRefused   Kind = "request_refused" // any other request, such as a declaration
+	DeliveryDenied   Kind = "delivery_denied" // a subscription has missed a message that its user may not read
+	SessionDeleted   Kind = "session_deleted" // through the HTTP API
 )
 
 // Client identifies a client. Until a login has succeeded, the fields hold what the client claims and are unverified.
@@ -91,7 +93,7 @@ func (l *Log) AddWithCause(c Client, remote net.Addr, kind Kind, reason string, 
 	}
 	host, port := splitAddress(remote)
 	e := entry{kind: kind, reason: cut(reason, maxReason), time: time.Now().UnixNano(), port: int32(port), count: 1}
-	isRefusal := kind != Connected && kind != Disconnected
+	isRefusal := kind != Connected && kind != Disconnected && kind != SessionDeleted
 	if isRefusal {
 		l.refusals.add(c, host, e, true)
 	} else {
@@ -131,6 +133,7 @@ func escape(s string) string {
 var refusedOperations = map[Kind]kernel.RefusedOperation{
 	LoginRefused:     kernel.RefusedLogin,
 	SubscribeRefused: kernel.RefusedSubscription,
+	DeliveryDenied:   kernel.RefusedSubscription,
 	PublishRefused:   kernel.RefusedPublish,
 	RequestRefused:   kernel.RefusedRequest,
 	Disconnected:     kernel.RefusedConnection,
@@ -179,6 +182,9 @@ func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
 	switch {
 	// not a problem: clients use such requests to test whether an object exists
 	case kind == RequestRefused && kernel.CodeOf(cause) == kernel.CodeNotFound:
+		return
+	// not a problem: a wide filter that gets only the permitted topics
+	case kind == DeliveryDenied && cause == nil:
 		return
 	case kind == LoginRefused: // the tenant is unverified, so the refusal must not be attributed to it
 		refusal.Tenant = ""

@@ -120,6 +120,8 @@ type Exchange struct {
 	By           string         `json:"user_who_performed_action"`
 	MessageStats ExchangeStats  `json:"message_stats"`
 	Log          *ExchangeLog   `json:"log,omitempty"`
+	// Alternate is the alternate exchange that the arguments name, or else the policy.
+	Alternate string `json:"alternate_exchange,omitempty"`
 }
 
 // ExchangeStats counts the messages published to an exchange and the copies it routed.

@@ -36,6 +36,14 @@ var (
 		MediaType: "application/x-ndjson",
 	})
 
+	ListRetainedTopics = declare[ListRetainedTopicsRequest, *RetainedTopics](sectionMQTT, Declaration{
+		Route:   "GET /api/mqtt/retained-topics/{vhost}",
+		Summary: "List the names of the topics that have a retained message",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditBrowse,
+	})
+
 	ListRetained = declare[ListRetainedRequest, *RetainedMessages](sectionMQTT, Declaration{
 		Route:   "GET /api/mqtt/retained/{vhost}",
 		Summary: "List retained messages",
@@ -74,6 +82,23 @@ type WatchTopicsRequest struct {
 	Seconds *int   `query:"seconds"` // How long to watch: 1 by default, and at most 45.
 	Filter  string `query:"filter"`  // An MQTT topic filter; # by default.
 	Topic   string `query:"topic"`
+	Search  string `query:"search"` // Keeps the topics of the filter that contain this text, ignoring case.
+	// Whole gives whole payloads for the topics of the filter that contain this text, up to 256 KiB in a line.
+	Whole string `query:"whole"`
+}
+
+// ListRetainedTopicsRequest selects the topics of retained messages.
+type ListRetainedTopicsRequest struct {
+	TenantPath
+	Filter string `query:"filter"` // An MQTT topic filter; # by default.
+	Search string `query:"search"` // Keeps the topics that contain this text, ignoring case.
+	After  string `query:"after"`  // The field after of the previous response.
+}
+
+// RetainedTopics holds up to 25,000 topic names.
+type RetainedTopics struct {
+	Topics []string `json:"topics"`
+	After  string   `json:"after,omitempty"` // Continues the list. It is absent at the end.
 }
 
 // ListRetainedRequest selects retained messages.
@@ -82,6 +107,8 @@ type ListRetainedRequest struct {
 	MessageLimits
 	Filter string `query:"filter"` // An MQTT topic filter; # by default.
 	After  string `query:"after"`  // The last topic of the previous response.
+	// Topics are up to 100 topic names whose messages are listed, in this order, instead of those of a filter.
+	Topics []string `query:"topic"`
 }
 
 // RetainedPath names a retained message.
@@ -134,6 +161,21 @@ type MQTTSubscription struct {
 	TopicKind string `json:"topic_kind,omitempty"`
 	Ready     int64  `json:"messages_ready"`
 	Unacked   int64  `json:"messages_unacknowledged"`
+	SubscriptionDenial
+}
+
+// The values of SubscriptionDenial.Denied.
+const (
+	DeniedAll  = "all"
+	DeniedSome = "some"
+)
+
+// SubscriptionDenial says that the user of a subscription may not read its messages. It is empty otherwise.
+type SubscriptionDenial struct {
+	// Denied is all if the subscription gets none of the messages in question, and some if it may get a part.
+	Denied string `json:"denied,omitempty"`
+	// Decision names the missing permission and the rule. Only administrators get it.
+	Decision string `json:"decision,omitempty"`
 }
 
 // Retained describes a retained message.
@@ -159,9 +201,9 @@ type TopicActivityLine struct {
 type TopicActivity struct {
 	Topic    string `json:"topic"`
 	Messages int64  `json:"messages"`
-	// ContentType is the content type of the last message of the interval. It is set only when a single topic is
-	// watched.
+	// Retain, ContentType and ContentEncoding are those of the last message of the interval.
+	Retain          bool   `json:"retain,omitempty"`
 	ContentType     string `json:"content_type,omitempty"`
-	ContentEncoding string `json:"content_encoding,omitempty"` // Set under the same conditions as content_type.
+	ContentEncoding string `json:"content_encoding,omitempty"`
 	Excerpt
 }

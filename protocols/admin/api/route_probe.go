@@ -47,6 +47,9 @@ type RouteTest struct {
 	// Nearest has up to five bindings that the message does not follow, the most similar key first. It is absent if
 	// the message reaches a queue, topic or subscription.
 	Nearest []RouteStep `json:"nearest_bindings,omitempty"`
+	// NearestSubscriptions has up to five subscriptions that do not match, the most similar filter first. They are those
+	// of client_id, or else of a client whose ID is a level of the topic. It is absent if a subscription matches.
+	NearestSubscriptions []RouteSubscriber `json:"nearest_subscriptions,omitempty"`
 	// Refused says why the user's publish would fail.
 	Refused string `json:"refused,omitempty"`
 	// Incomplete is set if a list was cut short, or a node did not answer.
@@ -82,7 +85,7 @@ type RouteDestination struct {
 	Withheld bool   `json:"withheld,omitempty"` // the user of the exchange log may not read the message
 }
 
-// RouteSubscriber is a private MQTT subscription that would get the message.
+// RouteSubscriber is a private MQTT subscription in the result of a route test.
 type RouteSubscriber struct {
 	ClientID  string `json:"client_id"`
 	User      string `json:"user"`
@@ -90,4 +93,5 @@ type RouteSubscriber struct {
 	QoS       uint32 `json:"qos"`
 	Storage   string `json:"storage"` // session or memory
 	Connected bool   `json:"connected"`
+	SubscriptionDenial
 }
