@@ -460,7 +460,13 @@ paths:
           in: query
           description: Proceeds even if a data group loses its quorum or its data.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
       responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
         "202":
           description: Accepted; the work goes on
           content: {application/json: {schema: {$ref: '#/components/schemas/Removal'}}}
@@ -498,7 +504,15 @@ paths:
           in: query
           description: Proceeds even if a data group loses its quorum or its data.
           schema: {type: boolean}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
     delete:
       operationId: deleteClusterNodesByNodeRemoval
       tags: [Cluster]
@@ -1095,7 +1109,15 @@ paths:
           in: query
           description: Fails if the exchange has bindings.
           schema: {type: boolean}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/exchanges/{vhost}/{name}/bindings/destination:
     get:
       operationId: getExchangesByVhostByNameBindingsDestination
@@ -1396,7 +1418,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/groups/{vhost}/{name}/rewind:
     post:
       operationId: postGroupsByVhostByNameRewind
@@ -1410,8 +1440,16 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RewindSettings'}}}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/health/checks/alarms:
     get:
       operationId: getHealthChecksAlarms
@@ -1639,7 +1677,11 @@ paths:
         - {name: user, in: path, required: true, schema: {type: string}}
         - {$ref: '#/components/parameters/If-Match'}
         - {$ref: '#/components/parameters/If-None-Match'}
-        - {$ref: '#/components/parameters/dry_run'}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard. With true, changes nothing, and lists what the change would stop.
+          schema: {type: string, enum: [count, "true", "false"]}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
         "204": {description: Done}
@@ -2118,7 +2160,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: topic, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/mqtt/sessions:
     get:
       operationId: getMqttSessions
@@ -2207,7 +2257,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: client, in: path, description: A client ID., required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/mqtt/topics/{vhost}:
     get:
       operationId: getMqttTopicsByVhost
@@ -2540,7 +2598,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/parameters/{component}:
     get:
       operationId: getParametersByComponent
@@ -2991,7 +3057,15 @@ paths:
           in: query
           description: Fails if the queue has messages.
           schema: {type: boolean}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/queues/{vhost}/{name}/bindings:
     get:
       operationId: getQueuesByVhostByNameBindings
@@ -3022,7 +3096,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/queues/{vhost}/{name}/deletion:
     get:
       operationId: getQueuesByVhostByNameDeletion
@@ -3497,7 +3579,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/rules:
     get:
       operationId: getRules
@@ -3739,7 +3829,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/shovels/vhost/{vhost}/{name}/restart:
     delete:
       operationId: deleteShovelsVhostByVhostByNameRestart
@@ -4011,7 +4109,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/topics/{vhost}/{name}/bindings:
     get:
       operationId: getTopicsByVhostByNameBindings
@@ -4108,6 +4214,11 @@ paths:
           in: query
           description: Deletes the records even if a reader loses records.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
       responses:
         "200":
           description: OK
@@ -4192,7 +4303,15 @@ paths:
           in: query
           description: started_at is the start of the transaction to abort, in Unix milliseconds. A later transaction of the same ID is not aborted.
           schema: {type: integer, format: int64}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/user-limits:
     get:
       operationId: getUserLimits
@@ -4293,7 +4412,12 @@ paths:
       tags: [Access]
       summary: Delete several users
       description: Needs the tag administrator. Ignores unknown input.
-      parameters: [{$ref: '#/components/parameters/dry_run'}]
+      parameters:
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard. With true, changes nothing, and lists what the change would stop.
+          schema: {type: string, enum: [count, "true", "false"]}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/UserNames'}}}}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -4356,7 +4480,11 @@ paths:
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
         - {name: user, in: path, required: true, schema: {type: string}}
-        - {$ref: '#/components/parameters/dry_run'}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard. With true, changes nothing, and lists what the change would stop.
+          schema: {type: string, enum: [count, "true", "false"]}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
         "204": {description: Done}
@@ -4620,7 +4748,15 @@ paths:
           description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
-      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
+      responses:
+        "200": {$ref: '#/components/responses/DiscardPreview'}
+        "204": {description: Done}
+        default: {$ref: '#/components/responses/Error'}
   /api/vhosts/{vhost}/channels:
     get:
       operationId: getVhostsByVhostChannels
@@ -4677,6 +4813,11 @@ paths:
           description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
       responses:
         "200":
           description: OK
@@ -4911,6 +5052,11 @@ components:
       in: query
       description: Changes nothing, and lists what the change would stop.
       schema: {type: boolean}
+    max_discard:
+      name: max_discard
+      in: query
+      description: Answers 409 and changes nothing if more messages than this would be lost. -1 agrees to any number.
+      schema: {type: integer, format: int64}
     page:
       name: page
       in: query
@@ -4939,6 +5085,9 @@ components:
       required: true
       schema: {type: string}
   responses:
+    DiscardPreview:
+      description: With dry_run=count, what the request would discard
+      content: {application/json: {schema: {$ref: '#/components/schemas/DiscardPreview'}}}
     Error:
       description: The request has failed. http.md lists the status codes.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
@@ -5389,6 +5538,10 @@ components:
         kind:
           type: string
           description: kind is the kind of a group in /api/logs (queue, share, route, kafka or replay), or "session" for a subscription of an MQTT session.
+        may_be_dead_lettered:
+          type: boolean
+          description: may_be_dead_lettered is set for a settled copy in a queue with a dead-letter exchange. The queue does not remember how a message has left it, so only the copy of a dead letter can tell.
+          x-omitempty: true
         name: {type: string}
         offline: {type: boolean, description: the session has no connection, x-omitempty: true}
         retry_at: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
@@ -5470,6 +5623,18 @@ components:
         cluster: {type: string, description: Empty if the cluster has no value., x-omitempty: true}
         field: {type: string, description: 'Such as priority, or definition.max-length.'}
         file: {type: string, description: Empty if the file has no value., x-omitempty: true}
+    Dependent:
+      type: object
+      properties:
+        effect:
+          type: string
+          description: a clause for people, such as "sends its dead letters here"
+        kind:
+          type: string
+          description: kind is queue, exchange, exchange log, binding, route, shovel, group, policy or cluster.
+        name:
+          type: string
+          description: name is empty for the cluster, and for an object that the user may not see. That of a binding is "source -> destination".
     Depth:
       type: object
       properties:
@@ -5484,6 +5649,42 @@ components:
       type: object
       properties:
         cpu_seconds: {type: integer, description: the length of the CPU profile, x-omitempty: true}
+    DiscardPreview:
+      type: object
+      properties:
+        at_most: {type: boolean, description: messages is an upper bound, x-omitempty: true}
+        dead_letters:
+          type: integer
+          format: int64
+          description: dead_letters is the part of the messages that a rewind turns into dead letters.
+          x-omitempty: true
+        dependents:
+          type: array
+          nullable: true
+          description: dependents are the first 20 objects that depend on what the request removes.
+          items: {$ref: '#/components/schemas/Dependent'}
+        effects:
+          type: array
+          nullable: true
+          description: effects are sentences for people about what else changes or stays.
+          items: {type: string}
+        fate:
+          type: string
+          description: fate is discarded, unread (a Kafka group skips them), unrouted (a route skips them) or remote (they stay at another broker).
+        history:
+          type: integer
+          format: int64
+          description: history is the number of further records that are deleted. They are settled, but could still be replayed.
+          x-omitempty: true
+        messages:
+          type: integer
+          format: int64
+          description: messages is the number that max_discard limits.
+        more_dependents: {type: integer, x-omitempty: true}
+        uncounted:
+          type: string
+          description: uncounted names what is lost too, but cannot be counted, as in "any messages that are scheduled for it".
+          x-omitempty: true
     DiscardedMessages:
       type: object
       properties:
@@ -5513,6 +5714,9 @@ components:
       type: object
       properties:
         error: {type: string}
+        preview:
+          description: what a request that exceeds max_discard would lose
+          allOf: [{$ref: '#/components/schemas/DiscardPreview'}]
         problems:
           type: array
           description: why definitions were not imported
@@ -5651,6 +5855,9 @@ components:
       type: object
       properties:
         cursor: {type: string, description: absent if the search is complete, x-omitempty: true}
+        denied:
+          type: integer
+          description: the logs that this request has passed over, because the user may not read them
         messages: {type: array, nullable: true, items: {$ref: '#/components/schemas/FoundCopy'}}
         position:
           type: number
@@ -5754,6 +5961,10 @@ components:
         messages_ready: {type: integer, format: int64}
         messages_unacknowledged: {type: integer, format: int64}
         name: {type: string, description: 'queue name, share address or Kafka group ID'}
+        partitions_without_commit:
+          type: integer
+          description: partitions_without_commit is the number of partitions in which a Kafka consumer group has no offset.
+          x-omitempty: true
         settled: {type: integer, format: int64}
         state: {type: string}
         topic: {type: string}
@@ -5781,6 +5992,10 @@ components:
         messages_unacknowledged: {type: integer, format: int64}
         name: {type: string, description: 'queue name, share address or Kafka group ID'}
         partitions: {type: array, nullable: true, items: {$ref: '#/components/schemas/Progress'}}
+        partitions_without_commit:
+          type: integer
+          description: partitions_without_commit is the number of partitions in which a Kafka consumer group has no offset.
+          x-omitempty: true
         settled: {type: integer, format: int64}
         state: {type: string}
         topic: {type: string}
@@ -5894,6 +6109,10 @@ components:
         lag: {type: integer, format: int64}
         members: {type: integer}
         name: {type: string}
+        partitions_without_commit:
+          type: integer
+          description: partitions_without_commit is the number of partitions without an offset. All their records are in the lag.
+          x-omitempty: true
         topics: {type: array, nullable: true, items: {type: string}}
         type: {type: string, description: classic or consumer, x-omitempty: true}
         vhost: {type: string}
@@ -5909,6 +6128,10 @@ components:
         members: {type: integer}
         name: {type: string}
         partitions: {type: array, nullable: true, items: {$ref: '#/components/schemas/Progress'}}
+        partitions_without_commit:
+          type: integer
+          description: partitions_without_commit is the number of partitions without an offset. All their records are in the lag.
+          x-omitempty: true
         topics: {type: array, nullable: true, items: {type: string}}
         type: {type: string, description: classic or consumer, x-omitempty: true}
         vhost: {type: string}
@@ -6030,7 +6253,7 @@ components:
         oldest_record_age_ms: {type: integer, format: int64, description: 0 if the log is empty}
         omitted_groups:
           type: integer
-          description: 'the number of groups left out: those beyond the first 100, and those that are down'
+          description: the groups that are down, and those beyond 100 share groups or 100 Kafka groups
         online: {type: array, nullable: true, items: {type: string}}
         open_transaction: {$ref: '#/components/schemas/OpenTransaction'}
         partition_details: {type: array, nullable: true, items: {$ref: '#/components/schemas/Partition'}}
@@ -6338,6 +6561,11 @@ components:
         publish_details: {$ref: '#/components/schemas/Rate'}
         redeliver: {type: integer, format: int64}
         redeliver_details: {$ref: '#/components/schemas/Rate'}
+        reject:
+          type: integer
+          format: int64
+          description: rejected without a requeue; not included in ack
+        reject_details: {$ref: '#/components/schemas/Rate'}
     MigrationAdvice:
       type: object
       properties:
@@ -6766,6 +6994,10 @@ components:
           description: all earlier offsets are acknowledged or committed
         end_offset: {type: integer, format: int64}
         lag: {type: integer, format: int64}
+        no_commit:
+          type: boolean
+          description: no_commit is set if a Kafka consumer group has no offset here. committed_offset is then -1, and all records are lag.
+          x-omitempty: true
         partition: {type: integer, format: int32}
         start_offset: {type: integer, format: int64}
         topic: {type: string}
@@ -6779,6 +7011,10 @@ components:
     Published:
       type: object
       properties:
+        logged:
+          type: boolean
+          description: logged is set if the message was not routed, but an exchange log has stored it. Only a publish to an exchange in RabbitMQ's format reports that.
+          x-omitempty: true
         routed: {type: boolean, description: false if nothing has received the message}
     Publishing:
       type: object
@@ -7021,6 +7257,7 @@ components:
         messages_ready: {type: integer, format: int64}
         messages_unacknowledged: {type: integer, format: int64}
         publish_rate: {type: number, format: double}
+        reject_rate: {type: number, format: double}
         timestamp: {type: integer, format: int64, description: Unix milliseconds}
     QueueSettings:
       type: object
@@ -7867,6 +8104,11 @@ components:
         publish_details: {$ref: '#/components/schemas/Rate'}
         redeliver: {type: integer, format: int64}
         redeliver_details: {$ref: '#/components/schemas/Rate'}
+        reject:
+          type: integer
+          format: int64
+          description: rejected without a requeue; not included in ack
+        reject_details: {$ref: '#/components/schemas/Rate'}
         return_unroutable: {type: integer, format: int64}
         return_unroutable_details: {$ref: '#/components/schemas/Rate'}
     TraceSettings:

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -112,16 +113,18 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 			return moved, err
 		}
 
+		next := slices.Clone(starts) // a partition without a commit is unread
 		for _, old := range current[i:] {
 			if old.Topic != o.Topic {
 				break
 			}
 			if int(old.Partition) < len(offsets) {
 				moved.Restored += max(old.Offset-offsets[old.Partition], 0)
-				moved.Discarded += max(offsets[old.Partition]-max(old.Offset, starts[old.Partition]), 0)
+				next[old.Partition] = max(old.Offset, starts[old.Partition])
 			}
 		}
 		for partition, offset := range offsets {
+			moved.Discarded += max(offset-next[partition], 0)
 			commits = append(commits, consumergroup.Offset{
 				Topic:       o.Topic,
 				Partition:   int32(partition),

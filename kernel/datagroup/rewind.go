@@ -16,29 +16,49 @@ import (
 // settle unsettled messages. It is not repeated after a leader change, because a second move to the end would skip the
 // records published in between.
 func (g ShareGroup) Rewind(ctx context.Context, to kernel.Position, keepUnsettled bool) (sum kernel.Rewound, err error) {
-	locations := g.topic.Locations()
-	askAll := func(dryRun bool) ([]*datagrouppb.RewindResponse, error) {
-		return ask(g, locations, func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.RewindResponse, error) {
-			req := &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to), KeepUnsettled: keepUnsettled, DryRun: dryRun}
-			return ops.Rewind(ctx, req, rpc.Once)
-		})
-	}
-
 	outcome := "nothing was changed"
-	if keepUnsettled && len(locations) > 1 { // no data group may move if another would refuse
-		list, err := askAll(true)
+	if keepUnsettled && len(g.topic.Locations()) > 1 { // no data group may move if another would refuse
+		list, err := g.askToRewind(ctx, to, keepUnsettled, true)
 		if err = cmp.Or(err, rewindRefusal(list, outcome)); err != nil {
 			return sum, err
 		}
 		outcome = "some partitions were not moved" // a message can still arrive before a position beyond the end
 	}
 
-	list, err := askAll(false)
+	list, err := g.askToRewind(ctx, to, keepUnsettled, false)
 	for _, res := range list {
-		sum.Restored += res.GetRestored()
-		sum.Discarded += res.GetDiscarded()
+		addRewound(&sum, res, res.GetRestored(), res.GetDiscarded())
 	}
 	return sum, cmp.Or(err, rewindRefusal(list, outcome))
+}
+
+// PreviewRewind returns what Rewind would return now without keepUnsettled, and changes nothing.
+func (g ShareGroup) PreviewRewind(ctx context.Context, to kernel.Position) (sum kernel.Rewound, err error) {
+	list, err := g.askToRewind(ctx, to, true, true) // keepUnsettled makes the latest acks count
+	for _, res := range list {
+		addRewound(&sum, res, res.GetWouldRestore(), res.GetWouldDiscard())
+	}
+	return sum, err
+}
+
+func (g ShareGroup) askToRewind(
+	ctx context.Context,
+	to kernel.Position,
+	keepUnsettled, dryRun bool,
+) ([]*datagrouppb.RewindResponse, error) {
+	rewind := func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.RewindResponse, error) {
+		req := &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to), KeepUnsettled: keepUnsettled, DryRun: dryRun}
+		return ops.Rewind(ctx, req, rpc.Once)
+	}
+	return ask(g, g.topic.Locations(), rewind)
+}
+
+// addRewound adds the result of one data group. res may be nil.
+func addRewound(sum *kernel.Rewound, res *datagrouppb.RewindResponse, restored, discarded int64) {
+	sum.Restored += restored
+	sum.Discarded += discarded
+	sum.Evicted += res.GetEvicted()
+	sum.IsEvictedBound = sum.IsEvictedBound || res.GetIsEvictedBound()
 }
 
 // rewindRefusal returns an error that begins with outcome if the responses say that a rewind would discard messages.

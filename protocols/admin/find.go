@@ -75,6 +75,7 @@ func findMessages(c *httpCaller, req *api.FindRequest) error {
 			},
 			Position: float64(result.Position) + result.Fraction,
 			Skipped:  skipped,
+			Denied:   result.Denied,
 		}
 		if !result.Done {
 			page.Cursor = formatFindCursor(result.Next)

@@ -93,6 +93,8 @@ func (c *caller) shareGroupState(
 		info := describeGroup(&group)
 		s.Kind = info.Kind
 		s.Name = info.Name
+		_, hasDeadLetters := c.s.status.DeadLetterExchange(&group)
+		s.MayBeDeadLettered = hasDeadLetters && s.State == status.StateSettled
 	}
 	return s, exists
 }
@@ -103,7 +105,7 @@ func addKafkaStates(fc *api.FoundCopy, groups []kafkaGroup) {
 	added := 0
 	for i := range groups {
 		g := &groups[i]
-		if _, reads := slices.BinarySearch(g.Topics, fc.Name); !reads {
+		if !g.reads(fc.Name) {
 			continue
 		}
 		if added == maxLogGroups {

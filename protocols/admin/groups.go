@@ -58,7 +58,7 @@ func listGroups(c *caller, req *api.TenantPath) (*rest.Rows[api.Group], error) {
 		}
 
 		for i := range groups {
-			if len(groups[i].offsets) > 0 {
+			if len(groups[i].topics) > 0 {
 				rows = append(rows, groups[i].asGroup())
 			}
 		}
@@ -109,10 +109,10 @@ func (c *caller) describeKafkaGroup(vhost, name string) (*api.GroupDetails, erro
 	if err != nil {
 		return nil, err
 	}
-	if len(groups) == 0 || len(groups[0].offsets) == 0 {
+	if len(groups) == 0 || len(groups[0].topics) == 0 {
 		return nil, rest.ErrNotFound
 	}
-	return &api.GroupDetails{Group: groups[0].asGroup(), Partitions: groups[0].Partitions}, nil
+	return &api.GroupDetails{Group: groups[0].asGroup(), Partitions: groups[0].progressIn("")}, nil
 }
 
 // deleteGroup deletes the group that the path names by a share address, or by the name of a Kafka consumer or share
@@ -174,8 +174,7 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 	var res kernel.Rewound
 	err = c.withConn(req.VHost, func(conn *broker.Conn) (err error) {
 		vhost, name := req.VHost, req.Name
-		isKafka := req.Body.Kind == "kafka" || req.Body.Topic != ""
-		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
+		if c.rewindsShareGroup(req) {
 			if req.KeepMessages && to.Kind == kernel.AtEnd {
 				return rest.BadRequest("keep_messages cannot be combined with moving a queue or share group to the end")
 			}
@@ -183,13 +182,8 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 			return err
 		}
 
-		groups, err := c.kafkaGroups(vhost, name)
-		if err != nil {
+		if err := c.checkNoMembers(vhost, name); err != nil {
 			return err
-		}
-		if len(groups) > 0 && groups[0].Members > 0 {
-			return rest.BadRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it",
-				name, groups[0].Members))
 		}
 
 		c.Header().Set(api.GroupKindHeader, "kafka")
@@ -208,9 +202,29 @@ func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
 	if err == nil {
 		c.Header().Set(api.RewoundHeader, strconv.FormatInt(res.Restored, 10))
 		c.Header().Set(api.DiscardedHeader, strconv.FormatInt(res.Discarded, 10))
+		c.Header().Set(api.EvictedHeader, strconv.FormatInt(res.Evicted, 10))
 	}
 	if err == nil && to.Kind == kernel.AtTime {
 		c.reportOldest(req, to.Value)
 	}
 	return api.NoContent{}, err
+}
+
+// rewindsShareGroup reports whether a rewind is for a queue or share group, and not for a Kafka consumer group.
+func (c *caller) rewindsShareGroup(req *api.RewindRequest) bool {
+	if req.Body.Kind == "kafka" || req.Body.Topic != "" {
+		return false
+	}
+	_, isQueue := c.s.status.Queue(req.VHost, req.Name)
+	return isQueue || kernel.IsShare(req.Name)
+}
+
+// checkNoMembers refuses to rewind a Kafka consumer group that has members.
+func (c *caller) checkNoMembers(vhost, name string) error {
+	groups, err := c.kafkaGroups(vhost, name)
+	if err != nil || len(groups) == 0 || groups[0].Members == 0 {
+		return err
+	}
+	return rest.BadRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it",
+		name, groups[0].Members))
 }

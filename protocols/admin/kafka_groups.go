@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -10,17 +11,22 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// kafkaGroup is a Kafka consumer group with its committed offsets.
+// kafkaGroup is a Kafka consumer group with its committed offsets. Its Partitions are not set; see progressIn.
 type kafkaGroup struct {
 	api.KafkaGroupDetails
-	offsets []kafkaOffset // by topic and partition
+	topics  []*status.Topic // those in which it has an offset or an assignment, by name
+	offsets []kafkaOffset   // the committed ones, by topic and partition
 }
 
-// kafkaOffset is a committed offset.
+// noCommit is the offset of a partition in which a group has no position, as in Kafka's OffsetFetch.
+const noCommit = -1
+
+// kafkaOffset is a committed offset, or noCommit.
 type kafkaOffset struct {
 	topic     *status.Topic
 	partition int32
@@ -51,49 +57,72 @@ func (c *caller) allKafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 		return nil, err
 	}
 
-	// Each topic is measured once, however many groups have offsets in it. Offsets of deleted topics are
-	// ignored.
+	// Each topic is measured once, however many groups read it.
 	var topics []status.Topic
 	index := map[kernel.TopicID]int{}
-	for _, g := range stored {
-		for _, o := range g.Offsets {
-			t, exists := c.s.broker.View.State().TopicByID(o.Topic)
-			if _, seen := index[o.Topic]; exists && !seen {
-				index[t.ID], topics = len(topics), append(topics, status.Topic{Topic: t})
+	members := make([][]kernel.GroupMember, len(stored))
+	read := make([][]*kernel.Topic, len(stored))
+	for i := range stored {
+		if stored[i].Metadata != nil && c.s.cfg.KafkaMembers != nil {
+			members[i] = c.s.cfg.KafkaMembers(stored[i].Metadata)
+		}
+
+		read[i] = c.topicsReadBy(vhost, stored[i].Offsets, members[i])
+		for _, t := range read[i] {
+			if _, seen := index[t.ID]; !seen {
+				index[t.ID] = len(topics)
+				topics = append(topics, status.Topic{Topic: t})
 			}
 		}
 	}
 
 	c.measureTopics(topics)
 	var groups []kafkaGroup
-	for _, g := range stored {
+	for i, g := range stored {
 		d := kafkaGroup{KafkaGroupDetails: api.KafkaGroupDetails{
 			KafkaGroup:    api.KafkaGroup{Name: g.Name, VHost: vhost, Members: g.Members},
 			MemberDetails: []api.KafkaMember{},
-			Partitions:    []api.Progress{},
 		}}
+		for _, t := range read[i] {
+			d.topics = append(d.topics, &topics[index[t.ID]])
+		}
 		for _, o := range g.Offsets {
-			if i, ok := index[o.Topic]; ok && o.Partition >= 0 && o.Partition < topics[i].Partitions {
-				d.offsets = append(d.offsets, kafkaOffset{&topics[i], o.Partition, o.Offset})
+			if at, ok := index[o.Topic]; ok && o.Partition >= 0 && o.Partition < topics[at].Partitions {
+				d.offsets = append(d.offsets, kafkaOffset{&topics[at], o.Partition, o.Offset})
 			}
 		}
 
 		if c.s.cfg.KafkaGroupType != nil {
 			d.Type = c.s.cfg.KafkaGroupType(g.Metadata)
 		}
-		var members []kernel.GroupMember
-		if g.Metadata != nil && c.s.cfg.KafkaMembers != nil {
-			members = c.s.cfg.KafkaMembers(g.Metadata)
-		}
 		// Without metadata and without an offset in an existing topic, nothing of the group is left to show.
 		if g.Metadata != nil || len(d.offsets) > 0 {
-			d.fill(members)
+			d.fill(members[i])
 			groups = append(groups, d)
 		}
 	}
 
 	slices.SortFunc(groups, func(a, b kafkaGroup) int { return strings.Compare(a.Name, b.Name) })
 	return groups, nil
+}
+
+// topicsReadBy returns the existing topics in which a consumer group has an offset or an assignment, sorted by name.
+func (c *caller) topicsReadBy(vhost string, offsets []consumergroup.Offset, members []kernel.GroupMember) []*kernel.Topic {
+	state := c.s.broker.View.State()
+	byName := map[string]*kernel.Topic{}
+	for _, o := range offsets {
+		if t, ok := state.TopicByID(o.Topic); ok {
+			byName[t.Name] = t
+		}
+	}
+	for _, m := range members {
+		for name := range m.Assignment {
+			if t, ok := state.Topic(vhost, kernel.Plain, name); ok && t.Visible() {
+				byName[name] = t
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b *kernel.Topic) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // visibleKafkaGroups returns the elements of groups that the user may see. It does not modify groups.
@@ -137,15 +166,56 @@ func (g *kafkaGroup) fill(members []kernel.GroupMember) {
 		return cmp.Or(cmp.Compare(x.topic.Name, y.topic.Name), cmp.Compare(x.partition, y.partition))
 	})
 
-	for _, o := range g.offsets {
-		topics[o.topic.Name] = true
-		if p, ok := o.progress(); ok {
-			g.Partitions, g.Lag = append(g.Partitions, p), g.Lag+p.Lag
-		} else {
-			g.Incomplete = true
+	for _, t := range g.topics {
+		topics[t.Name] = true
+	}
+	for o := range g.positions() {
+		p, ok := o.progress()
+		g.Lag += p.Lag
+		g.Incomplete = g.Incomplete || !ok
+		if o.offset < 0 {
+			g.Uncommitted++
 		}
 	}
 	g.Members, g.Topics = max(g.Members, len(members)), nonNil(slices.Sorted(maps.Keys(topics)))
+}
+
+// positions yields the group's offset in every partition of its topics, also where it has none. They are not stored,
+// because many groups may each read one partition of a large topic.
+func (g *kafkaGroup) positions() iter.Seq[kafkaOffset] {
+	return func(yield func(kafkaOffset) bool) {
+		committed := g.offsets
+		for _, t := range g.topics {
+			for partition := range t.Partitions {
+				o := kafkaOffset{t, partition, noCommit}
+				if len(committed) > 0 && committed[0].topic == t && committed[0].partition == partition {
+					o = committed[0]
+					committed = committed[1:]
+				}
+				if !yield(o) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// progressIn returns the group's position in each partition of a topic, or of all its topics if topic is empty. It
+// leaves out the topics that are down.
+func (g *kafkaGroup) progressIn(topic string) []api.Progress {
+	list := []api.Progress{}
+	for o := range g.positions() {
+		if p, ok := o.progress(); ok && (topic == "" || p.Topic == topic) {
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// reads reports whether the group has an offset or an assignment in a topic.
+func (g *kafkaGroup) reads(topic string) bool {
+	_, found := slices.BinarySearch(g.Topics, topic)
+	return found
 }
 
 // progress returns the position of an offset. ok is false if its topic is down.
@@ -156,7 +226,7 @@ func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 	}
 	b := bounds[o.partition]
 	next := o.offset
-	if next < 0 { // a client may commit -1 to say that it has no position
+	if next < 0 { // a client may also commit -1 to say that it has no position
 		next = b.CompleteStart
 	}
 	return api.Progress{
@@ -166,19 +236,19 @@ func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 		End:       b.End,
 		Floor:     o.offset,
 		Lag:       max(b.End-next, 0),
+		NoCommit:  o.offset < 0,
 	}, true
 }
 
 // asGroup converts a consumer group to an entry of /api/groups. The group's lag is reported as its ready messages.
 func (g *kafkaGroup) asGroup() api.Group {
 	info := api.Group{Name: g.Name, VHost: g.VHost, Kind: "kafka", State: stateOf(!g.Incomplete)}
-	for _, o := range g.offsets {
-		info.Topics = append(info.Topics, o.topic.Name)
+	for _, t := range g.topics {
+		info.Topics = append(info.Topics, t.Name)
 	}
-	info.Topics = slices.Compact(info.Topics)
 	info.Topic = strings.Join(info.Topics, ",")
 	if !g.Incomplete {
-		info.GroupStats = &api.GroupStats{Members: g.Members, Ready: g.Lag, Lag: g.Lag}
+		info.GroupStats = &api.GroupStats{Members: g.Members, Ready: g.Lag, Lag: g.Lag, Uncommitted: g.Uncommitted}
 	}
 	return info
 }
@@ -189,13 +259,11 @@ func (g *kafkaGroup) onTopic(topic string) api.LogGroup {
 		Name:       g.Name,
 		Kind:       "kafka",
 		TopicKind:  topicKinds[kernel.Plain],
-		Partitions: []api.Progress{},
+		Partitions: g.progressIn(topic),
 		Consumers:  []api.LogConsumer{},
 	}
-	for _, p := range g.Partitions {
-		if p.Topic == topic {
-			info.Partitions, info.Lag = append(info.Partitions, p), info.Lag+p.Lag
-		}
+	for _, p := range info.Partitions {
+		info.Lag += p.Lag
 	}
 	for _, m := range g.MemberDetails {
 		if partitions := m.Assignment[topic]; len(partitions) > 0 {
@@ -231,6 +299,7 @@ func getKafkaGroupDetails(c *caller, req *api.ObjectPath) (*api.KafkaGroupDetail
 	}
 	for i := range groups {
 		if groups[i].Name == req.Name {
+			groups[i].Partitions = groups[i].progressIn("")
 			return &groups[i].KafkaGroupDetails, nil
 		}
 	}

@@ -224,14 +224,16 @@ func (p *metricsPage) addExchange(x *statuspb.Exchange) {
 }
 
 func (p *metricsPage) addConsumerGroup(c *caller, g *kafkaGroup) {
-	if len(g.offsets) == 0 {
+	if len(g.topics) == 0 {
 		return
 	}
 
 	p.add(metricMembers, float64(g.Members), labelSet("group", g.Name, "vhost", g.VHost))
-	for _, o := range g.offsets {
+	for o := range g.positions() {
 		labels := labelSet("group", g.Name, "partition", strconv.Itoa(int(o.partition)), "topic", o.topic.Name, "vhost", g.VHost)
-		p.add(metricCommitted, float64(o.offset), labels)
+		if o.offset >= 0 {
+			p.add(metricCommitted, float64(o.offset), labels)
+		}
 		progress, ok := o.progress()
 		if !ok {
 			continue

@@ -33,13 +33,15 @@ func getQueueHistory(c *caller, req *api.ObjectPath) ([]api.QueuePoint, error) {
 		before := stats.History[from]
 		seconds := max(float64(p.Time-before.Time)/1000, 1)
 		rate := func(n int64) float64 { return math.Round(float64(max(n, 0))/seconds*100) / 100 }
+		rejected := p.Rejected - before.Rejected
 		list[i] = api.QueuePoint{
 			Time:        p.Time,
 			Ready:       p.Ready,
 			Unacked:     p.Unacked,
 			PublishRate: rate(p.Published - before.Published),
 			DeliverRate: rate(p.Delivered - before.Delivered),
-			AckRate:     rate(p.Settled - before.Settled),
+			AckRate:     rate(p.Settled - before.Settled - rejected),
+			RejectRate:  rate(rejected),
 		}
 	}
 	return list, nil

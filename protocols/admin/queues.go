@@ -1,8 +1,10 @@
 package admin
 
 import (
+	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -107,7 +109,21 @@ func putQueue(c *caller, req *api.PutQueueRequest) (api.PutResult, error) {
 	if err != nil {
 		return api.PutResult{}, err
 	}
+
+	c.warnOfMissingDeadLetterExchange(req.VHost, spec.Name)
 	return api.PutResult{Created: !present}, nil
+}
+
+func (c *caller) warnOfMissingDeadLetterExchange(vhost, queue string) {
+	q, ok := c.s.status.Queue(vhost, queue)
+	if !ok {
+		return
+	}
+
+	exchange, hasDeadLetters := c.s.status.DeadLetterExchange(&q)
+	if _, exists := c.s.status.Exchange(vhost, exchange); hasDeadLetters && !exists {
+		c.warn(fmt.Sprintf("the dead-letter exchange '%s' does not exist, so the dead letters of '%s' reach no queue", exchange, queue))
+	}
 }
 
 func deleteQueue(c *caller, req *api.DeleteQueueRequest) (api.NoContent, error) {
@@ -141,10 +157,7 @@ func previewQueueDeletion(c *caller, req *api.ObjectPath) (*api.QueueDeletion, e
 		Messages:     unsettled(&q),
 		Consumers:    int(q.Stats.ConsumerCount),
 	}
-	if q.Address.IsOwn() && t.Queue != nil && t.Queue.Type == kernel.Quorum {
-		waiting, known := c.delayedIn(t.Tenant)
-		d.MayHaveScheduled = waiting > 0 || !known
-	}
+	d.MayHaveScheduled = c.mayHaveScheduled(&q)
 
 	tenant, ok := c.s.broker.View.Tenant(t.Tenant)
 	if !ok || !deletes.Bindings || t.Kind != kernel.Plain {
@@ -167,7 +180,13 @@ func purgeQueue(c *caller, req *api.ObjectPath) (api.NoContent, error) {
 		return api.NoContent{}, err
 	}
 	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
-		_, err := conn.PurgeQueue(c.ctx, req.Name)
+		// The router's check came before the purge chose its records, and more may have arrived since.
+		purged, err := conn.PurgeQueueIf(req.Name, func() error {
+			return c.CheckDiscard(func() (*api.DiscardPreview, error) { return previewPurge(c, req) })
+		})
+		if err == nil {
+			c.Header().Set(api.DiscardedHeader, strconv.FormatInt(purged, 10))
+		}
 		return err
 	})
 	return api.NoContent{}, err

@@ -26,7 +26,11 @@ func newMessageStats(m *statuspb.Measure) (s api.MessageStats) {
 	s.Deliver, s.DeliverDetails = counter(m, statuspb.Delivered)
 	s.DeliverGet, s.DeliverGetDetails = counter(m, statuspb.Delivered)
 	s.Redeliver, s.RedeliverDetails = counter(m, statuspb.Redelivered)
-	s.Ack, s.AckDetails = counter(m, statuspb.Settled)
+	s.Reject, s.RejectDetails = counter(m, statuspb.Rejected)
+
+	settled, settledDetails := counter(m, statuspb.Settled)
+	s.Ack = max(settled-s.Reject, 0)
+	s.AckDetails = api.Rate{Rate: max(settledDetails.Rate-s.RejectDetails.Rate, 0), Unknown: settledDetails.Unknown && s.Ack > 0}
 	return s
 }
 

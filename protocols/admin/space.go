@@ -121,23 +121,12 @@ func (s *settledRecords) addKafkaGroups(all, visible []kafkaGroup) {
 	}
 }
 
-// unreadBy returns the number of settled records that a consumer group has not committed. An assigned
-// partition without a commit counts from its start.
+// unreadBy returns the number of settled records that a consumer group has not committed.
 func (s *settledRecords) unreadBy(g *kafkaGroup) (unread int64) {
-	positions := map[int32]int64{}
-	for _, m := range g.MemberDetails {
-		for _, partition := range m.Assignment[s.topic.Name] {
-			positions[partition] = 0
-		}
-	}
-	for _, o := range g.offsets {
+	for o := range g.positions() {
 		if o.topic.ID == s.topic.ID {
-			positions[o.partition] = o.offset
+			unread += s.from(o.partition, o.offset)
 		}
-	}
-
-	for partition, offset := range positions {
-		unread += s.from(partition, offset)
 	}
 	return unread
 }
@@ -189,7 +178,7 @@ func floorsOf(progress []*datagrouppb.Progress, partitions int) []int64 {
 
 // from returns the number of settled records in a partition from an offset on.
 func (s *settledRecords) from(partition int32, offset int64) int64 {
-	if partition < 0 || int(partition) >= len(s.end) { // an invalid assignment by a client, or a new partition
+	if int(partition) >= len(s.end) { // a new partition
 		return 0
 	}
 	return max(s.end[partition]-max(offset, s.start[partition]), 0)

@@ -10,20 +10,18 @@ import (
 )
 
 func TestHiddenAndUncommittedKafkaGroupsWouldLoseSettledRecords(t *testing.T) {
-	topic := &status.Topic{Topic: &kernel.Topic{ID: kernel.TopicID{1}, Name: "orders"}}
-	group := func(name string, assignment map[string][]int32, offsets ...kafkaOffset) kafkaGroup {
-		details := api.KafkaGroupDetails{
-			KafkaGroup:    api.KafkaGroup{Name: name},
-			MemberDetails: []api.KafkaMember{{Assignment: assignment}},
-		}
-		return kafkaGroup{KafkaGroupDetails: details, offsets: offsets}
+	topic := &status.Topic{Topic: &kernel.Topic{ID: kernel.TopicID{1}, Name: "orders", Partitions: 2}}
+	other := &status.Topic{Topic: &kernel.Topic{ID: kernel.TopicID{2}, Name: "other", Partitions: 1}}
+	group := func(name string, reads *status.Topic, offsets ...kafkaOffset) kafkaGroup {
+		details := api.KafkaGroupDetails{KafkaGroup: api.KafkaGroup{Name: name}}
+		return kafkaGroup{KafkaGroupDetails: details, topics: []*status.Topic{reads}, offsets: offsets}
 	}
 
 	all := []kafkaGroup{
-		group("hidden", nil, kafkaOffset{topic, 0, 4}),
-		group("done", map[string][]int32{"orders": {0}}, kafkaOffset{topic, 0, 10}),
-		group("elsewhere", map[string][]int32{"other": {0}}),
-		group("uncommitted", map[string][]int32{"orders": {-1, 0, 1, 2}}, kafkaOffset{topic, 0, 9}),
+		group("hidden", topic, kafkaOffset{topic, 0, 4}, kafkaOffset{topic, 1, 8}),
+		group("done", topic, kafkaOffset{topic, 0, 10}, kafkaOffset{topic, 1, 9}),
+		group("elsewhere", other),
+		group("uncommitted", topic, kafkaOffset{topic, 0, 9}),
 	}
 
 	s := &settledRecords{topic: topic.Topic, start: []int64{0, 5}, end: []int64{10, 8}}

@@ -47,8 +47,8 @@ func compareArrival(a, b foundCopy) int { return cmp.Compare(a.Arrived, b.Arrive
 
 func localTime(ms int64) string { return time.UnixMilli(ms).Format("2006-01-02 15:04:05.000") }
 
-// printCopies prints a paragraph for each copy.
-func printCopies(w io.Writer, copies []foundCopy) error {
+// printCopies prints a paragraph for each copy. isWhole says that the search would have found every dead letter of them.
+func printCopies(w io.Writer, copies []foundCopy, isWhole bool) error {
 	var b strings.Builder
 	if len(copies) == 0 {
 		b.WriteString("No copy found. Messages that retention has deleted cannot be found, nor those that you may not read.\n")
@@ -65,7 +65,7 @@ func printCopies(w io.Writer, copies []foundCopy) error {
 
 		fmt.Fprintf(&b, "\n  %s\n  payload: %s\n", c.origin(), c.preview())
 		for _, s := range c.Groups {
-			fmt.Fprintf(&b, "  %v: %s\n", placeText(s.Kind, s.Name), copyStateText(&s, c, copies))
+			fmt.Fprintf(&b, "  %v: %s\n", placeText(s.Kind, s.Name), copyStateText(&s, c, copies, isWhole))
 		}
 
 		switch {
@@ -100,12 +100,16 @@ func (c *foundCopy) preview() string {
 
 // copyStateText returns s, the state of the copy c, in words. all holds every copy that was found, and is searched for the
 // dead letter of a settled copy.
-func copyStateText(s *api.CopyState, c *foundCopy, all []foundCopy) string {
+func copyStateText(s *api.CopyState, c *foundCopy, all []foundCopy, isWhole bool) string {
 	text := "waiting"
 	switch s.State {
 	case "settled":
-		if letter := deadLetterOf(c, s.Name, all); letter != nil {
+		letter, isCertain := deadLetterOf(c, s.Name, all)
+		if letter != nil && isCertain {
 			return fmt.Sprintf("dead-lettered (%s) to %v", cell(string(letter.DeadLetter.Reason)), placeText(letter.Kind, letter.Name))
+		}
+		if letter != nil || (s.MayBeDeadLettered && !isWhole) {
+			return "settled or dead-lettered"
 		}
 		return "settled"
 	case "delayed":
@@ -132,11 +136,10 @@ func copyStateText(s *api.CopyState, c *foundCopy, all []foundCopy) string {
 	return text
 }
 
-// deadLetterOf returns the dead letter that a group made of c. It returns nil if all contains no such dead letter. It
-// also returns nil if the group has settled another copy with the same fingerprint, because the dead letter could then
-// come from either copy.
-func deadLetterOf(c *foundCopy, group string, all []foundCopy) *foundCopy {
-	var letter *foundCopy
+// deadLetterOf returns the dead letter that a group made of c, or nil if all contains none. isCertain is false if the
+// group has settled another copy with the same fingerprint, because the dead letter could then come from either copy.
+func deadLetterOf(c *foundCopy, group string, all []foundCopy) (letter *foundCopy, isCertain bool) {
+	isCertain = true
 	for i := range all {
 		other := &all[i]
 		if d := other.DeadLetter; letter == nil && d != nil && d.Queue == group && d.Fingerprint == c.Fingerprint {
@@ -144,8 +147,8 @@ func deadLetterOf(c *foundCopy, group string, all []foundCopy) *foundCopy {
 		}
 		settled := slices.ContainsFunc(other.Groups, func(s api.CopyState) bool { return s.Name == group && s.State == "settled" })
 		if other != c && other.Fingerprint == c.Fingerprint && settled {
-			return nil
+			isCertain = false
 		}
 	}
-	return letter
+	return letter, isCertain
 }

@@ -51,8 +51,9 @@ A client could choose a name that xargs would split or pass as a flag, so the li
 A name is unsafe if it begins with a dash, or has white space, control characters, quotes, backslashes or invalid UTF-8. -o json has all names.
 
 A command that changes something reports the change on standard error.
-At a terminal, a purge or deletion asks before it discards messages, unless --yes is given.
+At a terminal, a purge, deletion or rewind asks before it discards messages or removes what other objects depend on, unless --yes is given.
 So does a command that lowers a limit or shortens a retention, if stored messages exceed the new value.
+If more messages arrive while a purge, deletion or rewind asks, it asks again. A script can set such a limit with --max-discard.
 
 When a command reads a password from a terminal, it asks twice, and does not show what you type.
 

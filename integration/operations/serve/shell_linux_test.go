@@ -146,12 +146,13 @@ func TestLowerLimitsAskOnlyIfStoredMessagesExceedThem(t *testing.T) {
 		{"topic alter empty --retention 1ms", "", "Updated topic"},
 		{"topic create new --retention 1ms", "", "Created topic"},
 
-		{"group rewind readers 3", "n", "would skip 2 of its unread records"},
+		{"group rewind readers 3", "n", "skips 2 records that it has not read"},
 		{"group rewind readers 3", "y", "has skipped 2 records"},
 		{"group rewind readers start", "", "brings back 3 records"},
-		{"group rewind readers end", "n", "would skip 5 of its unread records"},
+		{"group rewind readers end", "n", "skips 5 records that it has not read"},
 		{"group rewind readers end </dev/null", "", "has skipped 5 records"},
-		{"group rewind jobs end", "", "has discarded 1 message"},
+		{"group rewind jobs end", "n", "discards 1 message"},
+		{"group rewind jobs end", "y", "has discarded 1 message"},
 
 		{"queue create full --argument x-max-length=0 --argument x-overflow=reject-publish", "", "Created queue"},
 		{"route set r events.log full --exchange '' --from-beginning", "", "Set route"},

@@ -63,6 +63,7 @@ type Skipped struct {
 type FindResult struct {
 	Copies  []Copy // by topic, partition and offset
 	Skipped []Skipped
+	Denied  int // the queues and topics that this call has passed over, because the user may not read them
 	Next    FindCursor
 	Done    bool
 	// Records and Bytes measure what this call examined in queues and topics, after decompression.
@@ -172,6 +173,9 @@ func (f *finder) run(ctx context.Context) error {
 			if done, err := f.searchTopic(ctx, &t); !done {
 				r.Fraction = t.fraction(r.Next.SearchCursor)
 				return err
+			}
+			if t.bounds == nil && t.Visible() && !isShared(t.Topic) {
+				r.Denied++
 			}
 			r.Position++
 			topics = topics[1:]

@@ -171,6 +171,7 @@ func (s *leaderServer) counts(
 		statuspb.Published:   int64(store.Published(topic.ID)),
 		statuspb.Delivered:   int64(stats.Delivered + replayed),
 		statuspb.Settled:     int64(stats.Settled + replaySettled),
+		statuspb.Rejected:    int64(activity.Rejected),
 		statuspb.Redelivered: int64(activity.Redelivered),
 		statuspb.Saturated:   int64(activity.Saturated),
 	}, stats.Consumers + readers

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// queueHistorySpans is how many spans, of 48 bytes each, a node keeps in total. They are divided equally among the
+	// queueHistorySpans is how many spans, of 56 bytes each, a node keeps in total. They are divided equally among the
 	// queues whose counts change, with at least minQueueSpans and at most maxQueueSpans for each.
 	queueHistorySpans = 400_000
 	minQueueSpans     = 4
@@ -20,10 +20,17 @@ const (
 
 // queueCounts holds the figures of a queue's history. Totals instead of rates keep the averages
 // exact when spans are dropped.
-type queueCounts struct{ ready, unacked, published, delivered, settled int64 }
+type queueCounts struct{ ready, unacked, published, delivered, settled, rejected int64 }
 
 func newQueueCounts(c *counts) queueCounts {
-	return queueCounts{c[statuspb.Ready], c[statuspb.Unacked], c[statuspb.Published], c[statuspb.Delivered], c[statuspb.Settled]}
+	return queueCounts{
+		ready:     c[statuspb.Ready],
+		unacked:   c[statuspb.Unacked],
+		published: c[statuspb.Published],
+		delivered: c[statuspb.Delivered],
+		settled:   c[statuspb.Settled],
+		rejected:  c[statuspb.Rejected],
+	}
 }
 
 // span is a run of equal samples. Times are in Unix seconds.
@@ -124,6 +131,7 @@ func (h *queueHistory) points(id store.ShareGroupID, now time.Time, current queu
 				Published: c.published,
 				Delivered: c.delivered,
 				Settled:   c.settled,
+				Rejected:  c.rejected,
 			})
 		}
 	}

@@ -73,6 +73,7 @@ func (s *Service) DescribeSessions(ctx context.Context, sessions []Session, subs
 // SessionCounts holds the numbers of sessions of some tenants.
 type SessionCounts struct {
 	Sessions int64
+	Messages int64 // ready or unacknowledged in the inboxes of those sessions
 	// Incomplete is set if a new leader is still counting.
 	Incomplete bool
 	// Missing holds the data groups whose leaders did not answer.
@@ -108,6 +109,7 @@ func (s *Service) CountSessions(ctx context.Context, tenants ...string) SessionC
 			for _, t := range resp.Tenants {
 				if wanted[string(t.Tenant)] {
 					sum.Sessions += t.Sessions
+					sum.Messages += t.Ready + t.Unacked
 				}
 			}
 		})

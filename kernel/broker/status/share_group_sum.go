@@ -140,6 +140,7 @@ func addHistories(a, b []*statuspb.QueuePoint) (sum []*statuspb.QueuePoint) {
 				to.Published),
 			Delivered: p.Delivered + between(from.Delivered, to.Delivered),
 			Settled:   p.Settled + between(from.Settled, to.Settled),
+			Rejected:  p.Rejected + between(from.Rejected, to.Rejected),
 		})
 	}
 	return sum

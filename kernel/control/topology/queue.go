@@ -224,6 +224,12 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 // end within purgeWait, it discards nothing and returns CodePrecondition. The messages that are
 // scheduled for a quorum queue are discarded too, but are not in the number.
 func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
+	return c.PurgeQueueIf(name, func() error { return nil })
+}
+
+// PurgeQueueIf is PurgeQueue, but discards nothing if check returns an error. The records that are published after check
+// was called stay, so check can count what the purge takes.
+func (c *Client) PurgeQueueIf(name string, check func() error) (purged int64, err error) {
 	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
 		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name,
@@ -235,6 +241,9 @@ func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err e
 
 		below, err := c.purgeLimits(ctx, name, g)
 		if err != nil {
+			return err
+		}
+		if err := check(); err != nil {
 			return err
 		}
 		if err := c.purgeScheduled(ctx, g); err != nil {
@@ -288,21 +297,37 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 // messages fails with CodePrecondition, unless discard is set. It needs read and configure permission.
 // Other errors: CodeNotFound, CodeAccessRefused, CodeInvalid.
 func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position, discard bool) (sum kernel.Rewound, err error) {
-	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
-		return sum, kernel.Errorf(kernel.CodeInvalid, "position", "",
-			"the position must be start, end, or a non-negative offset or time")
-	}
-
-	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
-		if err := c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(g.Address)); err != nil {
-			return err
-		}
-
-		keepUnsettled := !discard && (to.Kind == kernel.AtOffset || to.Kind == kernel.AtTime)
-		res, err := c.s.ops(g).Rewind(ctx, to, keepUnsettled)
-		sum.Restored += res.Restored
-		sum.Discarded += res.Discarded
+	keepUnsettled := !discard && (to.Kind == kernel.AtOffset || to.Kind == kernel.AtTime)
+	err = c.withRewindable(name, to, func(ctx context.Context, g datagroup.ShareGroup) error {
+		res, err := g.Rewind(ctx, to, keepUnsettled)
+		res.Restored += sum.Restored // an earlier attempt may have moved some partitions
+		res.Discarded += sum.Discarded
+		sum = res
 		return err
 	})
 	return sum, err
+}
+
+// PreviewRewind returns what RewindGroup would return now with discard set, and changes nothing.
+func (c *Client) PreviewRewind(name string, to kernel.Position) (sum kernel.Rewound, err error) {
+	err = c.withRewindable(name, to, func(ctx context.Context, g datagroup.ShareGroup) (err error) {
+		sum, err = g.PreviewRewind(ctx, to)
+		return err
+	})
+	return sum, err
+}
+
+// withRewindable calls fn with a queue that the user may move to a position.
+func (c *Client) withRewindable(name string, to kernel.Position, fn func(context.Context, datagroup.ShareGroup) error) error {
+	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
+		return kernel.Errorf(kernel.CodeInvalid, "position", "",
+			"the position must be start, end, or a non-negative offset or time")
+	}
+
+	return c.withQueue(name, func(ctx context.Context, g shareGroup) error {
+		if err := c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(g.Address)); err != nil {
+			return err
+		}
+		return fn(ctx, c.s.ops(g))
+	})
 }

@@ -732,6 +732,10 @@ type RewindResponse struct {
 	// These are set if the share group was not moved.
 	WouldDiscard   int64 `protobuf:"varint,3,opt,name=would_discard,json=wouldDiscard,proto3" json:"would_discard,omitempty"`
 	FirstUnsettled int64 `protobuf:"varint,4,opt,name=first_unsettled,json=firstUnsettled,proto3" json:"first_unsettled,omitempty"` // the lowest unsettled offset in any partition, or the largest int64
+	WouldRestore   int64 `protobuf:"varint,5,opt,name=would_restore,json=wouldRestore,proto3" json:"would_restore,omitempty"`
+	// These are set with to; see kernel.Rewound.
+	Evicted        int64 `protobuf:"varint,6,opt,name=evicted,proto3" json:"evicted,omitempty"`
+	IsEvictedBound bool  `protobuf:"varint,7,opt,name=is_evicted_bound,json=isEvictedBound,proto3" json:"is_evicted_bound,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -792,6 +796,27 @@ func (x *RewindResponse) GetFirstUnsettled() int64 {
 		return x.FirstUnsettled
 	}
 	return 0
+}
+
+func (x *RewindResponse) GetWouldRestore() int64 {
+	if x != nil {
+		return x.WouldRestore
+	}
+	return 0
+}
+
+func (x *RewindResponse) GetEvicted() int64 {
+	if x != nil {
+		return x.Evicted
+	}
+	return 0
+}
+
+func (x *RewindResponse) GetIsEvictedBound() bool {
+	if x != nil {
+		return x.IsEvictedBound
+	}
+	return false
 }
 
 type ProgressResponse struct {
@@ -2523,12 +2548,15 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x1a:\n" +
 	"\fOffsetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x98\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x81\x02\n" +
 	"\x0eRewindResponse\x12\x1a\n" +
 	"\brestored\x18\x01 \x01(\x03R\brestored\x12\x1c\n" +
 	"\tdiscarded\x18\x02 \x01(\x03R\tdiscarded\x12#\n" +
 	"\rwould_discard\x18\x03 \x01(\x03R\fwouldDiscard\x12'\n" +
-	"\x0ffirst_unsettled\x18\x04 \x01(\x03R\x0efirstUnsettled\"O\n" +
+	"\x0ffirst_unsettled\x18\x04 \x01(\x03R\x0efirstUnsettled\x12#\n" +
+	"\rwould_restore\x18\x05 \x01(\x03R\fwouldRestore\x12\x18\n" +
+	"\aevicted\x18\x06 \x01(\x03R\aevicted\x12(\n" +
+	"\x10is_evicted_bound\x18\a \x01(\bR\x0eisEvictedBound\"O\n" +
 	"\x10ProgressResponse\x12;\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1b.trivium.datagroup.ProgressR\n" +

@@ -171,10 +171,14 @@ func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*d
 	if err != nil {
 		return nil, err
 	}
-	if req.DryRun || (req.KeepUnsettled && plan.Discards > 0) {
-		return &datagrouppb.RewindResponse{WouldDiscard: plan.Discards, FirstUnsettled: plan.FirstUnsettled}, nil
+
+	res := &datagrouppb.RewindResponse{WouldDiscard: plan.Discards, FirstUnsettled: plan.FirstUnsettled, WouldRestore: plan.Restores}
+	if isRefused := req.KeepUnsettled && plan.Discards > 0; !req.DryRun && !isRefused {
+		res, err = rewound(l.store.ApplyRewind(ctx, plan))
 	}
-	return rewound(l.store.ApplyRewind(ctx, plan))
+	res.Evicted = plan.Evictions
+	res.IsEvictedBound = plan.IsEvictionsBound
+	return res, err
 }
 
 func rewound(res kernel.Rewound, err error) (*datagrouppb.RewindResponse, error) {

@@ -112,6 +112,7 @@ func (w *window) timestampAt(offset int64) int64 {
 // Activity holds cumulative delivery statistics of a share group.
 type Activity struct {
 	Redelivered uint64
+	Rejected    uint64 // the settled records that their consumer did not accept
 	// Saturated is the time during which records were ready and no consumer had credit.
 	Saturated time.Duration
 }
@@ -122,7 +123,16 @@ func (rep *Replica) Activity(id ShareGroupID) Activity {
 	if sg == nil {
 		return Activity{}
 	}
-	return Activity{Redelivered: sg.stat.redelivered.Load(), Saturated: sg.stat.saturated.elapsed()}
+	return Activity{Redelivered: sg.stat.redelivered.Load(), Rejected: sg.stat.rejected.Load(), Saturated: sg.stat.saturated.elapsed()}
+}
+
+// countSettled counts records that a consumer has settled with a final outcome.
+func (s *shard) countSettled(sg *shareGroup, records int, isAccepted bool) {
+	sg.stat.settled.Add(uint64(records))
+	s.metrics.Settled.Add(uint64(records))
+	if !isAccepted {
+		sg.stat.rejected.Add(uint64(records))
+	}
 }
 
 // stopwatch sums the time during which a condition holds. One goroutine calls set, and

@@ -245,11 +245,10 @@ func (s *shard) acknowledge(c *Consumer, acks []kernel.Ack) (settled int, commit
 		}
 		if a.Outcome.IsFinal() {
 			settled += res.Records
+			s.countSettled(sg, res.Records, a.Outcome == kernel.Accept)
 		}
 	}
 
-	sg.stat.settled.Add(uint64(settled))
-	s.metrics.Settled.Add(uint64(settled))
 	s.queue(sg)
 	if changed {
 		s.collect() // the barrier is ordered after the settlements

@@ -224,8 +224,7 @@ func (s *shard) settleBound(c *Consumer, a *qos2Request, changes []byte, wait *q
 	}, now)
 	if err == nil {
 		c.share.stat.retries.reset()
-		c.share.stat.settled.Add(uint64(res.Records))
-		s.metrics.Settled.Add(uint64(res.Records))
+		s.countSettled(c.share, res.Records, outcome == sharegroup.Accept)
 	}
 	return fsm.AppendQoS2Op(changes, op, a.id)
 }

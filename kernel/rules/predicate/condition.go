@@ -2,6 +2,7 @@ package predicate
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strings"
 )
@@ -38,7 +39,7 @@ type Condition struct {
 }
 
 // ParseConditions parses each text as a name, which an operator and a value may follow, as in "temp>30"
-// or "temp > 30". Compile reports what is invalid.
+// or "temp > 30". "==" is the same as "=", and a value may be written as a JSON string. Compile reports what is invalid.
 func ParseConditions(texts []string) []Condition {
 	var conditions []Condition
 	for _, text := range texts {
@@ -62,13 +63,25 @@ func parseCondition(text string) Condition {
 		c := Condition{Name: strings.TrimRight(text[:at], " "), Value: &value}
 		if operator != Equal {
 			c.Operator = operator
+		} else {
+			value = strings.TrimPrefix(value, "=")
 		}
 		if len(c.Name) < at || operator.orders() {
 			value = strings.TrimLeft(value, " ")
 		}
+		value = unquote(value)
 		return c
 	}
 	return Condition{Name: text}
+}
+
+// unquote returns the contents of text if it is a JSON string, and otherwise text.
+func unquote(text string) string {
+	var contents string
+	if !strings.HasPrefix(text, `"`) || json.Unmarshal([]byte(text), &contents) != nil {
+		return text
+	}
+	return contents
 }
 
 // indexOperator returns the index of the first operator character that is not escaped, or -1.

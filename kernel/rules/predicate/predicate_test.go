@@ -61,10 +61,11 @@ func TestConditionsSelectMessagesAfterSerialization(t *testing.T) {
 			headers("trace"), headers("trace=abc=def", "type=rush"),
 			fields("id=9007199254740993"), fields("$.name=MÜLLER", "paid=true"), fields("items.1.sku=y"), fields("items.*.sku=y"),
 			fields(`a\.b=1`), fields("@this=2"), fields("items"),
+			fields("id==9007199254740993", `name="MÜLLER"`, `name == "M\u00dcLLER"`), headers(`trace="abc=def"`),
 		},
 		false: {
 			{Text: "müller"}, {Text: "555666"}, {Key: "customer"}, {Since: 1001}, {Until: 1000}, {Text: "MÜLLER", Key: "other"},
-			headers("trace="), headers("trace", "missing"),
+			headers("trace="), headers("trace", "missing"), fields(`name!="MÜLLER"`), fields(`name="MÜLLER`),
 			fields("id=9007199254740992"), fields("items.0.sku=y"), fields("items.*.sku=z"), fields("na?e"), fields("items.#"),
 			fields("name.*"), fields("items.@reverse"), fields("missing"),
 		},

@@ -16,13 +16,15 @@ type Call struct {
 	Query  url.Values
 	Header http.Header
 	Body   any // nil, Bytes, or a value to encode as JSON
+
+	Discards bool // the operation has [Declaration.Discards]
 }
 
 // Call returns the request of an operation. It omits the parameters that are zero, so that a node of an earlier release
 // refuses an unknown parameter only if the caller uses it.
 func (o Operation[Request, Response]) Call(request Request) Call {
 	paths := o.Paths()
-	c := Call{Method: o.Method(), Path: paths[len(paths)-1], Query: url.Values{}, Header: http.Header{}}
+	c := Call{Method: o.Method(), Path: paths[len(paths)-1], Query: url.Values{}, Header: http.Header{}, Discards: o.Discards}
 	v := reflect.ValueOf(request)
 	c.setParameters(v)
 

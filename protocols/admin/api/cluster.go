@@ -47,6 +47,8 @@ var (
 		Audit:    AuditChange,
 		Needs:    NeedsOpenNode,
 		Statuses: []int{http.StatusAccepted, http.StatusNoContent},
+
+		Discards: true,
 	})
 
 	StartRemoval = declare[ChangeNodeRequest, NoContent](sectionCluster, Declaration{
@@ -55,6 +57,8 @@ var (
 		Role:    RoleNodeAdministrator,
 		Audit:   AuditChange,
 		Needs:   NeedsOpenNode,
+
+		Discards: true,
 	})
 
 	CancelRemoval = declare[NodePath, NoContent](sectionCluster, Declaration{

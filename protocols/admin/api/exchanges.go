@@ -41,6 +41,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	GetExchangeLog = declare[ObjectPath, *ExchangeLog](sectionExchanges, Declaration{

@@ -27,6 +27,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 
 	RewindGroup = declare[RewindRequest, NoContent](sectionGroups, Declaration{
@@ -35,6 +37,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 
 	ListKafkaGroups = declare[TenantPath, List[KafkaGroup]](sectionGroups, Declaration{
@@ -55,10 +59,10 @@ var (
 	})
 )
 
-// Headers of the response to RewindGroup.
+// Headers of the response to RewindGroup. Its [DiscardedHeader] counts the unsettled or unread messages that are skipped.
 const (
 	RewoundHeader   = "X-Rewound"    // the number of offsets that the group gets again
-	DiscardedHeader = "X-Discarded"  // the number of unsettled or unread messages that the group has skipped
+	EvictedHeader   = "X-Evicted"    // the number of those that the group's limits drop or dead-letter, or a bound for it
 	OldestHeader    = "X-Oldest"     // the RFC 3339 time of the oldest stored message, if the rewind was to an earlier time
 	GroupKindHeader = "X-Group-Kind" // "kafka" for a Kafka consumer group, else absent
 )
@@ -120,6 +124,8 @@ type GroupStats struct {
 	Delivered int64 `json:"delivered"` // deliveries since the leader's node started
 	Settled   int64 `json:"settled"`
 	Lag       int64 `json:"lag"` // messages that are not acknowledged or committed
+	// Uncommitted is the number of partitions in which a Kafka consumer group has no offset.
+	Uncommitted int `json:"partitions_without_commit,omitempty"`
 }
 
 // Progress describes a group's position in one partition.
@@ -130,6 +136,8 @@ type Progress struct {
 	End       int64  `json:"end_offset"`
 	Floor     int64  `json:"committed_offset"` // all earlier offsets are acknowledged or committed
 	Lag       int64  `json:"lag"`
+	// NoCommit is set if a Kafka consumer group has no offset here. committed_offset is then -1, and all records are lag.
+	NoCommit bool `json:"no_commit,omitempty"`
 }
 
 // GroupDetails is the response of GET /api/groups/{vhost}/{name}.
@@ -146,6 +154,8 @@ type KafkaGroup struct {
 	Members int      `json:"members"`
 	Topics  []string `json:"topics"`
 	Lag     int64    `json:"lag"`
+	// Uncommitted is the number of partitions without an offset. All their records are in the lag.
+	Uncommitted int `json:"partitions_without_commit,omitempty"`
 	// Incomplete is set if some topics are down, and are therefore missing from the lag and the partitions.
 	Incomplete bool `json:"incomplete,omitempty"`
 }

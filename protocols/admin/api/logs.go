@@ -115,6 +115,7 @@ type FindResult struct {
 	SearchProgress
 	Position float64        `json:"position"` // the number of logs searched, including a fraction of the current log
 	Skipped  []SkippedPlace `json:"skipped"`
+	Denied   int            `json:"denied"` // the logs that this request has passed over, because the user may not read them
 	Messages []FoundCopy    `json:"messages"`
 }
 
@@ -204,6 +205,9 @@ type CopyState struct {
 	Failures int32  `json:"failed_deliveries,omitempty"`
 	Filter   string `json:"filter,omitempty"`  // the topic filter of a session's subscription
 	Offline  bool   `json:"offline,omitempty"` // the session has no connection
+	// MayBeDeadLettered is set for a settled copy in a queue with a dead-letter exchange. The queue does not remember
+	// how a message has left it, so only the copy of a dead letter can tell.
+	MayBeDeadLettered bool `json:"may_be_dead_lettered,omitempty"`
 	// Consumer is the consumer that holds an unacked copy. For a Kafka group that has not committed the copy, it is the
 	// member that is assigned the copy's partition. It is absent if the user may not see the consumer's connection.
 	Consumer *LogConsumer `json:"consumer,omitempty"`
@@ -215,7 +219,7 @@ type Log struct {
 	Topic
 	Bounds  []Partition `json:"partition_details"`
 	Groups  []LogGroup  `json:"group_details"`
-	Omitted int         `json:"omitted_groups"` // the number of groups left out: those beyond the first 100, and those that are down
+	Omitted int         `json:"omitted_groups"` // the groups that are down, and those beyond 100 share groups or 100 Kafka groups
 }
 
 // LogGroup describes a share group or Kafka consumer group on one log.

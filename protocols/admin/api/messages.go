@@ -89,6 +89,9 @@ type Publishing struct {
 // Published is the response to a publish.
 type Published struct {
 	Routed bool `json:"routed"` // false if nothing has received the message
+	// Logged is set if the message was not routed, but an exchange log has stored it. Only a publish to an exchange in
+	// RabbitMQ's format reports that.
+	Logged bool `json:"logged,omitempty"`
 }
 
 // GetMessagesRequest takes messages from a queue.

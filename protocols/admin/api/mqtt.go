@@ -25,6 +25,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 
 	WatchTopics = declare[WatchTopicsRequest, *TopicActivityLine](sectionMQTT, Declaration{
@@ -58,6 +60,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 )
 

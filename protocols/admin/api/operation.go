@@ -33,6 +33,10 @@ type Declaration struct {
 	DryRun DryRun
 	Needs  Readiness
 
+	// Discards marks an operation whose purpose loses messages or removes what others depend on. It takes the
+	// [DiscardGuard], and has a [DiscardPreview].
+	Discards bool
+
 	// Lenient ignores unknown fields and parameters, unless they resemble a dry run. It is for the operations that
 	// RabbitMQ has too, because its tools send more than they need, and for those that probes and scrapers call.
 	Lenient bool

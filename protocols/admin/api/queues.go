@@ -49,6 +49,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	PurgeQueue = declare[ObjectPath, NoContent](sectionQueues, Declaration{
@@ -58,6 +60,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	PreviewQueueDeletion = declare[ObjectPath, *QueueDeletion](sectionQueues, Declaration{
@@ -233,6 +237,7 @@ type QueuePoint struct {
 	PublishRate float64 `json:"publish_rate"`
 	DeliverRate float64 `json:"deliver_rate"`
 	AckRate     float64 `json:"ack_rate"`
+	RejectRate  float64 `json:"reject_rate"`
 }
 
 // ResourceName identifies a queue, a topic or a shovel.

@@ -43,6 +43,7 @@ type Bytes []byte
 // Error is the body of a failed request, in RabbitMQ's format.
 type Error struct {
 	Kind     string                `json:"error"`
+	Preview  *DiscardPreview       `json:"preview,omitempty"`  // what a request that exceeds max_discard would lose
 	Problems []definitions.Problem `json:"problems,omitempty"` // why definitions were not imported
 	Reason   string                `json:"reason"`
 }

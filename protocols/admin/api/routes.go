@@ -37,6 +37,8 @@ var (
 		Role:    RolePolicymaker,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 )
 

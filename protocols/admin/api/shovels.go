@@ -56,6 +56,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	ListOtherParameters = declare[ComponentPath, List[struct{}]](sectionShovels, Declaration{
@@ -120,6 +122,8 @@ var (
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	RestartShovel = declare[ObjectPath, NoContent](sectionShovels, Declaration{

@@ -19,6 +19,8 @@ type MessageStats struct {
 	RedeliverDetails  Rate  `json:"redeliver_details"`
 	Ack               int64 `json:"ack"`
 	AckDetails        Rate  `json:"ack_details"`
+	Reject            int64 `json:"reject"` // rejected without a requeue; not included in ack
+	RejectDetails     Rate  `json:"reject_details"`
 }
 
 // Depth holds the message counts of a queue or of a set of queues.

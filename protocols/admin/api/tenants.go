@@ -40,6 +40,8 @@ var (
 		Tenant:  AnyTenant,
 		Audit:   AuditChange,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	DiscardDelayed = declare[TenantPath, *DiscardedMessages](sectionAccess, Declaration{
@@ -48,6 +50,8 @@ var (
 		Role:    RoleAdministrator,
 		Tenant:  AnyTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 )
 

@@ -41,6 +41,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 
 	GetTopicConfig = declare[ObjectPath, []TopicSetting](sectionQueues, Declaration{
@@ -84,6 +86,8 @@ var (
 		Role:    RoleManagement,
 		Tenant:  OwnTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 )
 

@@ -25,6 +25,8 @@ var (
 		Role:    RoleAdministrator,
 		Tenant:  AnyTenant,
 		Audit:   AuditChange,
+
+		Discards: true,
 	})
 )
 

@@ -53,6 +53,8 @@ var (
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	DeleteUsers = declare[DeleteUsersRequest, NoContent](sectionAccess, Declaration{
@@ -62,6 +64,8 @@ var (
 		Audit:   AuditChange,
 		DryRun:  ListsStops,
 		Lenient: true,
+
+		Discards: true,
 	})
 
 	PreviewUserDeletion = declare[UserPath, List[Owned]](sectionAccess, Declaration{
@@ -136,6 +140,7 @@ var (
 		DryRun:  ListsStops,
 
 		Conditional: true,
+		Discards:    true,
 	})
 
 	RestoreIdentity = declare[UserPath, NoContent](sectionAccess, Declaration{

@@ -45,9 +45,9 @@ func (q *Request) Audit(details map[string]any) {
 	}
 }
 
-// finishAudit writes the entry if the client has logged in.
+// finishAudit writes the entry if the client has logged in. Counting what a request would discard is a read.
 func (q *Request) finishAudit(log *audit.Log) {
-	if q.user == "" {
+	if q.user == "" || q.discard.onlyCounts {
 		return
 	}
 

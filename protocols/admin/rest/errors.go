@@ -15,6 +15,8 @@ type Error struct {
 	Status int
 	Kind   string // as in RabbitMQ, such as "bad_request"
 	Reason string
+
+	Preview *api.DiscardPreview // set if the request would discard more than its client has agreed to
 }
 
 // NewError returns an Error.
@@ -100,5 +102,5 @@ func Clip(s string, n int) string {
 
 // WriteError sends an error response.
 func WriteError(w http.ResponseWriter, e *Error) {
-	WriteJSON(w, e.Status, api.Error{Kind: e.Kind, Reason: Clip(e.Reason, maxErrorReason)})
+	WriteJSON(w, e.Status, api.Error{Kind: e.Kind, Preview: e.Preview, Reason: Clip(e.Reason, maxErrorReason)})
 }

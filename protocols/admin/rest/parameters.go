@@ -21,6 +21,9 @@ func (q *Request) decode(request reflect.Value) (listsStops bool, err error) {
 		return false, BadRequest("the query is not properly percent-encoded")
 	}
 	if !q.Operation.IsRead() {
+		if err := q.takeDiscardOptions(query); err != nil {
+			return false, err
+		}
 		if listsStops, err = q.takeDryRun(query); err != nil {
 			return false, err
 		}

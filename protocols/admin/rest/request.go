@@ -39,6 +39,8 @@ type Request struct {
 	deadlinesRemoved bool
 
 	incomplete error // see MarkIncomplete
+
+	discard discardOptions
 }
 
 // MarkIncomplete makes a request that only reads fail with err, because its handler has had to omit a part of the response.

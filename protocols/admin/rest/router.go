@@ -99,6 +99,9 @@ func NewRouter[C any](cfg Config[C]) *Router[C] {
 
 // Handle adds an operation whose handler returns its response.
 func Handle[C, Req, Resp any](router *Router[C], op api.Operation[Req, Resp], handler func(C, *Req) (Resp, error)) {
+	if op.Discards {
+		panic(op.Route + " needs a preview; add it with HandleDiscard")
+	}
 	router.add(op.Declaration, func(c C, q *Request, request any) (func() error, error) {
 		response, err := handler(c, request.(*Req))
 		return func() error { return q.Respond(response) }, cmp.Or(q.incomplete, err)

@@ -21,7 +21,8 @@ const (
 	BytesOut
 	Opened
 	Closed
-	Delayed // records that wait for a retry
+	Delayed  // records that wait for a retry
+	Rejected // the part of Settled that consumers have not accepted
 	NumCounters
 )
 

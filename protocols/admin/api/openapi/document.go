@@ -49,7 +49,8 @@ func newDocument(root string) (*openapi3.T, error) {
 
 	failure := doc.response("The request has failed. http.md lists the status codes.", jsonType, reflect.TypeFor[api.Error]())
 	stops := doc.response("With dry_run, the objects that the change would stop", jsonType, reflect.TypeFor[[]api.Owned]())
-	doc.Components.Responses = openapi3.ResponseBodies{"Error": failure, "Stops": stops}
+	preview := doc.response("With dry_run=count, what the request would discard", jsonType, reflect.TypeFor[api.DiscardPreview]())
+	doc.Components.Responses = openapi3.ResponseBodies{"Error": failure, "Stops": stops, "DiscardPreview": preview}
 	doc.Components.Headers = openapi3.Headers{api.ETagHeader: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
 		Description: "Covers the object's settings, but no counter or secret. A PUT takes it in If-Match.",
 		Schema:      openapi3.NewStringSchema().NewRef(),
@@ -139,11 +140,31 @@ func (doc *document) parameters(d *api.Declaration, path string) (list openapi3.
 			list = append(list, doc.shared(doc.parameter(headers, p)))
 		}
 	}
-	if d.DryRun == api.ListsStops {
+	switch {
+	case d.Discards:
+		list = append(list, doc.discardParameters(d)...)
+	case d.DryRun == api.ListsStops:
 		p := openapi3.NewQueryParameter(api.DryRunParameter).WithSchema(openapi3.NewBoolSchema())
 		list = append(list, doc.shared(p.WithDescription("Changes nothing, and lists what the change would stop.")))
 	}
 	return list
+}
+
+// discardParameters returns the parameters of an operation that discards.
+func (doc *document) discardParameters(d *api.Declaration) (list openapi3.Parameters) {
+	guard := reflect.TypeFor[api.DiscardGuard]()
+	for _, p := range api.Parameters(guard) {
+		list = append(list, doc.shared(doc.parameter(guard, p)))
+	}
+
+	values := openapi3.NewStringSchema().WithEnum(api.CountDryRun)
+	description := "With count, changes nothing, and says what the request would discard."
+	if d.DryRun == api.ListsStops {
+		values.WithEnum(api.CountDryRun, "true", "false")
+		description += " With true, changes nothing, and lists what the change would stop."
+	}
+	dryRun := openapi3.NewQueryParameter(api.DryRunParameter).WithSchema(values).WithDescription(description)
+	return append(list, &openapi3.ParameterRef{Value: dryRun})
 }
 
 func (doc *document) parameter(request reflect.Type, p api.Parameter) *openapi3.Parameter {
@@ -183,8 +204,11 @@ func (doc *document) requestBody(request reflect.Type) *openapi3.RequestBodyRef 
 func (doc *document) responses(d *api.Declaration) *openapi3.Responses {
 	responses := openapi3.NewResponses()
 	responses.Set("default", &openapi3.ResponseRef{Ref: "#/components/responses/Error"})
-	if d.DryRun == api.ListsStops {
+	switch {
+	case d.DryRun == api.ListsStops:
 		responses.Set("200", &openapi3.ResponseRef{Ref: "#/components/responses/Stops"})
+	case d.Discards:
+		responses.Set("200", &openapi3.ResponseRef{Ref: "#/components/responses/DiscardPreview"})
 	}
 
 	statuses, hasBody := []int{http.StatusOK}, true

@@ -1,0 +1,233 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// countTimeout limits how long counting delays a change.
+const countTimeout = 5 * time.Second
+
+const maxDiscardFlag = "max-discard"
+
+// errOnlyCounted ends a command whose dry run has printed what it would discard.
+var errOnlyCounted = errors.New("a dry run has changed nothing")
+
+// addDiscardFlags adds the flags of a command whose change discards.
+func addDiscardFlags(cmd *cobra.Command, declared change) {
+	cmd.Flags().Uint64(maxDiscardFlag, 0, "change nothing if more than `N` messages would be lost")
+	if !declared.hasOwnDryRun {
+		cmd.Flags().Bool("dry-run", false, "change nothing, and show what would be lost and what depends on it")
+	}
+}
+
+// discardGuard sends the request of a command that discards. It has the node count first, asks the user if it may, and
+// lets the node enforce the number that the user has agreed to.
+type discardGuard struct {
+	a       *app
+	cmd     *cobra.Command
+	subject string // the command and its object, as in "queue purge 'jobs' in tenant '/'"
+
+	preview  *api.DiscardPreview // after the request, with the true number; nil if the node could not count
+	countErr error
+}
+
+// send returns the response of a successful request, whose body the caller must close.
+func (g *discardGuard) send(c *client, call api.Call) (*http.Response, error) {
+	g.count(c, call)
+	limit, _ := g.cmd.Flags().GetUint64(maxDiscardFlag)
+	hasLimit := g.cmd.Flags().Changed(maxDiscardFlag)
+	switch {
+	case g.countErr != nil && (hasLimit || isOn(g.cmd, "dry-run")): // an older node would ignore the limit
+		return nil, g.countErr
+	case isOn(g.cmd, "dry-run"):
+		return nil, cmp.Or(g.printPreview(), errOnlyCounted)
+	case hasLimit:
+		return g.sendAgreed(c, call, int64(min(limit, math.MaxInt64)))
+	case g.countErr != nil:
+		return g.sendUncounted(c, call)
+	case !g.a.mayAsk:
+		return g.sendAgreed(c, call, api.AnyNumber)
+	}
+
+	if err := g.ask(); err != nil {
+		return nil, err
+	}
+	resp, err := g.sendAgreed(c, call, g.preview.Messages)
+	if refusal, ok := errors.AsType[*apiclient.Error](err); !ok || refusal.Status != http.StatusConflict {
+		return resp, err
+	}
+
+	g.count(c, call)
+	if g.countErr != nil {
+		return g.sendUncounted(c, call)
+	}
+	question := fmt.Sprintf("More messages have arrived. %s now %s, and whatever arrives until you answer. Continue?",
+		g.subject, describeLoss(g.preview, presentTense))
+	if err := g.a.confirm(question); err != nil {
+		return nil, err
+	}
+	return g.sendAgreed(c, call, api.AnyNumber)
+}
+
+func (g *discardGuard) count(c *client, call api.Call) {
+	ctx, cancel := context.WithTimeout(c.Ctx, countTimeout)
+	defer cancel()
+
+	limited := c.Client
+	limited.Ctx = ctx
+	g.preview = &api.DiscardPreview{}
+	g.countErr = limited.Do(call.CountDiscards(), g.preview)
+	if g.countErr != nil {
+		g.preview = nil
+	}
+}
+
+// ask asks whether to go on, unless nothing is lost and only bindings are affected.
+func (g *discardGuard) ask() error {
+	harms := func(d api.Dependent) bool { return d.Kind != "binding" }
+	if !losesAny(g.preview) && !slices.ContainsFunc(g.preview.Dependents, harms) {
+		return nil
+	}
+	printDependents(g.a.errOut, g.preview)
+	return g.a.confirm(fmt.Sprintf("%s %s. Continue?", g.subject, describeLoss(g.preview, presentTense)))
+}
+
+func (g *discardGuard) sendAgreed(c *client, call api.Call, messages int64) (*http.Response, error) {
+	resp, err := c.Send(call.MaxDiscard(messages))
+	if err != nil {
+		return nil, err
+	}
+
+	if discarded, err := strconv.ParseInt(resp.Header.Get(api.DiscardedHeader), 10, 64); err == nil {
+		evicted, _ := strconv.ParseInt(resp.Header.Get(api.EvictedHeader), 10, 64) // only a rewind has the header
+		g.preview.Messages = discarded + evicted
+	}
+	return resp, nil
+}
+
+// sendUncounted sends a request whose loss is unknown. It does not ask about one that is going to be refused.
+func (g *discardGuard) sendUncounted(c *client, call api.Call) (*http.Response, error) {
+	refusal, isAnswer := errors.AsType[*apiclient.Error](g.countErr)
+	isHopeless := isAnswer && (refusal.Status == http.StatusNotFound || refusal.Status == http.StatusUnauthorized)
+	if g.a.mayAsk && !isHopeless {
+		question := fmt.Sprintf("%s may discard messages, which could not be counted: %v. Continue?", g.subject, g.countErr)
+		if err := g.a.confirm(question); err != nil {
+			return nil, err
+		}
+	}
+	return c.Send(call)
+}
+
+// outcome returns the end of the sentence that reports the change, such as ", discarding 2 messages", or "".
+func (g *discardGuard) outcome() string {
+	alwaysCounts := g.cmd.Name() == "purge" || g.cmd.Name() == "delete-settled" || commandPath(g.cmd) == "shovel delete"
+	switch {
+	case g.preview == nil:
+		return ", discarding an unknown number of messages"
+	case losesAny(g.preview) || alwaysCounts:
+		return ", " + describeLoss(g.preview, participle)
+	}
+	return ""
+}
+
+func (g *discardGuard) printPreview() error {
+	if g.a.format != "table" {
+		encoded, err := json.Marshal(g.preview)
+		if err != nil {
+			return err
+		}
+		return g.a.printOne(encoded)
+	}
+
+	fmt.Fprintln(g.a.out, cell(fmt.Sprintf("%s %s.", g.subject, describeLoss(g.preview, presentTense))))
+	for _, effect := range g.preview.Effects {
+		fmt.Fprintln(g.a.out, cell(effect))
+	}
+	printDependents(g.a.out, g.preview)
+	return nil
+}
+
+func printDependents(w io.Writer, p *api.DiscardPreview) {
+	for _, d := range p.Dependents {
+		fmt.Fprintln(w, cell("  "+describeDependent(d)))
+	}
+	if p.MoreDependents > 0 {
+		fmt.Fprintf(w, "  and %d more\n", p.MoreDependents)
+	}
+}
+
+func describeDependent(d api.Dependent) string {
+	switch {
+	case d.Kind == "cluster":
+		return "the cluster " + d.Effect
+	case d.Name == "":
+		return fmt.Sprintf("a %s that you may not see %s", d.Kind, d.Effect)
+	}
+	return fmt.Sprintf("%s '%s' %s", d.Kind, d.Name, d.Effect)
+}
+
+func losesAny(p *api.DiscardPreview) bool {
+	return p.Messages > 0 || p.History > 0 || p.Uncounted != ""
+}
+
+// lossVerbs has the verbs of describeLoss in one form.
+type lossVerbs struct{ discard, skip, leave, deadLetter string }
+
+var (
+	presentTense = lossVerbs{"discards", "skips", "leaves", "dead-letters"}
+	participle   = lossVerbs{"discarding", "skipping", "leaving", "dead-lettering"}
+)
+
+// describeLoss returns a text such as "discards 2 messages and a history of 5 records".
+func describeLoss(p *api.DiscardPreview, verbs lossVerbs) string {
+	messages := func(n int64) string {
+		if p.AtMost {
+			return "up to " + apiclient.MessageCount(n)
+		}
+		return apiclient.MessageCount(n)
+	}
+
+	switch {
+	case p.Fate == api.FateUnrouted:
+		return fmt.Sprintf("%s %s that it has not routed", verbs.skip, recordCount(p.Messages))
+	case p.Fate == api.FateUnread:
+		return fmt.Sprintf("%s %s that it has not read", verbs.skip, recordCount(p.Messages))
+	case p.Fate == api.FateRemote && p.Uncounted != "":
+		return fmt.Sprintf("%s %s at the other broker", verbs.leave, p.Uncounted)
+	case p.Fate == api.FateRemote:
+		return fmt.Sprintf("%s %s at the other broker until the shovel's queue there expires", verbs.leave, messages(p.Messages))
+	case p.DeadLetters > 0 && p.DeadLetters >= p.Messages:
+		return verbs.deadLetter + " " + messages(p.Messages)
+	}
+
+	var parts []string
+	if p.Messages > 0 || p.History > 0 || p.Uncounted == "" {
+		parts = append(parts, messages(p.Messages-p.DeadLetters))
+	}
+	if p.DeadLetters > 0 {
+		parts = append(parts, verbs.deadLetter+" "+messages(p.DeadLetters))
+	}
+	if p.History > 0 {
+		parts = append(parts, "a history of "+recordCount(p.History))
+	}
+	if p.Uncounted != "" {
+		parts = append(parts, p.Uncounted)
+	}
+	return verbs.discard + " " + strings.Join(parts, " and ")
+}
