@@ -76,7 +76,7 @@ func previewDeleteGroup(c *caller, req *api.ObjectPath) (*api.DiscardPreview, er
 		return nil, rest.ErrNotFound
 	case len(groups) > 0 && len(groups[0].offsets) > 0:
 		p.addEffect("Its offsets in %s are deleted, so its consumers start where auto.offset.reset says.",
-			rest.Clip(strings.Join(groups[0].Topics, ", "), maxListedTopicBytes))
+			rest.Clip(strings.Join(groups[0].Topics, ", "), maxEffectTopicBytes))
 		if g := &groups[0]; g.Lag > 0 && !g.Incomplete {
 			p.addEffect("It has not read %s.", counted(g.Lag, "message"))
 		}
@@ -85,8 +85,8 @@ func previewDeleteGroup(c *caller, req *api.ObjectPath) (*api.DiscardPreview, er
 	return p.DiscardPreview, nil
 }
 
-// maxListedTopicBytes limits a list of topics in an effect.
-const maxListedTopicBytes = 500
+// maxEffectTopicBytes limits a list of topics in an effect.
+const maxEffectTopicBytes = 500
 
 func previewDeleteRoute(c *caller, req *api.ObjectPath) (*api.DiscardPreview, error) {
 	g, ok := c.s.topicRoute(req.VHost, req.Name)
@@ -144,7 +144,7 @@ func previewAbort(c *caller, req *api.AbortTransactionRequest) (*api.DiscardPrev
 
 	p := newDiscardPreview()
 	if len(t.Topics) > 0 {
-		p.Uncounted = "all that the transaction has written to " + rest.Clip(strings.Join(t.Topics, ", "), maxListedTopicBytes)
+		p.Uncounted = "all that the transaction has written to " + rest.Clip(strings.Join(t.Topics, ", "), maxEffectTopicBytes)
 	}
 	p.addEffect("Its producer gets an error and must start again.")
 	for _, group := range t.Groups {
