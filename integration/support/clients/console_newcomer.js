@@ -15,12 +15,20 @@ async function emptyBroker(page) {
 
   const readme = fs.readFileSync(`${__dirname}/../../../README.md`, "utf8");
   for (const command of (await page.locator("pre").innerText()).split("\n")) {
-    assert.ok(readme.includes(command), `the README lacks the command ${command}`);
+    const [plain, address] = command.split(/ (?:--url|-s) /);
+    assert.ok(readme.includes(plain), `the README lacks the command ${plain}`);
+    assert.match(address, /127\.\d+\.\d+\.\d+:\d+$/, `the address in ${command}`);
   }
   await checkAccessibility(page, "empty");
 
   await api("PUT", "topics/%2F/events", {});
   await page.getByRole("img", { name: "Published over time" }).waitFor();
+
+  await page.reload();
+  await page.getByRole("button", { name: "Dismiss the first steps" }).click();
+  await page.reload();
+  await page.getByRole("img", { name: "Published over time" }).waitFor();
+  assert.strictEqual(await page.getByText("Send your first message").count(), 0, "the first steps after they were dismissed");
 }
 
 async function mistypedBinding(page) {

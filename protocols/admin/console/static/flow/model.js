@@ -24,7 +24,7 @@ export const kinds = {
 };
 
 const columns = {
-  exchanges: "name,type,internal,arguments,log,message_stats.publish_in,message_stats.publish_in_details",
+  exchanges: "name,type,internal,alternate_exchange,log,message_stats.publish_in,message_stats.publish_in_details",
   bindings: "source,destination,destination_type,routing_key",
   topics: "name,kind,queue,publish_rate,messages",
   queues: "name,type,arguments,effective_policy_definition,messages,message_stats.publish_details",
@@ -152,6 +152,22 @@ class Builder {
     });
   }
 
+  /** Returns the ID of a node for a queue or exchange that a setting names, but that does not exist. */
+  missing(kind, name) {
+    return this.add(`missing:${kind}:${name}`, {
+      kind,
+      name,
+      caption: `missing ${kind}`,
+      tone: "bad",
+      page: [`${kind}s`],
+      problems: [{ severity: "warning", title: `The ${kind} does not exist` }],
+    });
+  }
+
+  exchangeOrMissing(name) {
+    return this.exchange(name) ?? this.missing("exchange", name);
+  }
+
   filter(filter) {
     const id = this.add(filterID(filter), {
       kind: "filter",
@@ -159,7 +175,7 @@ class Builder {
       caption: "MQTT filter",
       tone: "mqtt",
       page: ["tree"],
-      query: { search: filter },
+      query: { vhost: this.vhost, search: filter },
     });
     this.connect(this.exchange("amq.topic"), id);
     return id;
@@ -256,12 +272,13 @@ class Builder {
       const id = this.add(`subscribers:${filter}`, {
         kind: "subscribers",
         name: "MQTT subscribers",
-        caption: filters > 1 ? `of ${plural(filters, "filter")} in ${filter}` : `of ${filter}`,
+        caption: filters.length > 1 ? `of ${plural(filters.length, "filter")} in ${filter}` : `of ${filter}`,
         tone: "mqtt",
         page: ["sessions"],
         figures: { clients: sessions.length, offline: offline || undefined },
       });
       this.connect(this.filter(filter), id);
+      for (const name of filters) this.connect(logID(name), id); // a subscriber also gets the queue or topic of that name
     }
   }
 
@@ -276,18 +293,18 @@ class Builder {
 
     for (const x of this.lists.exchanges) {
       const isUsed = (x.name && !x.name.startsWith("amq.")) || x.message_stats?.publish_in > 0;
-      const alternate = x.arguments?.["alternate-exchange"];
+      const alternate = x.alternate_exchange;
       if (isUsed) this.exchange(x.name);
       if (x.log) this.connect(this.exchange(x.name), logID(x.log.topic), "log");
-      if (alternate) this.connect(this.exchange(x.name), this.exchange(alternate), "alternate");
+      if (alternate) this.connect(this.exchange(x.name), this.exchangeOrMissing(alternate), "alternate");
     }
   }
 
   /** Returns the IDs that a routing key reaches from an exchange. One that routes by something else stands for its targets. */
   reachedBy(name, key, visited = new Set()) {
     const x = this.exchanges.get(name);
-    if (name === "") return [logID(key)];
-    if (!takesKey[x?.type]) return [this.exchange(name)];
+    if (name === "") return [this.nodes.has(logID(key)) ? logID(key) : this.missing("queue", key)];
+    if (!takesKey[x?.type]) return [this.exchangeOrMissing(name)];
     if (visited.has(name)) return [];
     visited.add(name);
 
@@ -303,7 +320,7 @@ class Builder {
 
     const onward = (exchange) => this.reachedBy(exchange, key, visited);
     const taken = (this.bindings.get(name) ?? []).filter((binding) => takesKey[x.type](binding.routing_key, key));
-    const alternate = x.arguments?.["alternate-exchange"];
+    const alternate = x.alternate_exchange;
     if (!taken.length && alternate) return onward(alternate).concat(log);
     return taken
       .flatMap((b) => (b.destination_type === "exchange" ? onward(b.destination) : logID(b.destination)))
@@ -327,7 +344,7 @@ class Builder {
       const [exchange, key] = [setting("dead-letter-exchange"), setting("dead-letter-routing-key")];
       if (exchange === undefined) continue;
 
-      const targets = key === undefined ? [this.exchange(exchange)] : this.reachedBy(exchange, key);
+      const targets = key === undefined ? [this.exchangeOrMissing(exchange)] : this.reachedBy(exchange, key);
       if (!targets.length) targets.push(this.unbound(exchange, key));
       targets.forEach((to) => this.connect(logID(queue.name), to, "dead", key));
     }

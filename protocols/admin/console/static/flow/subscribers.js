@@ -42,7 +42,7 @@ const likenesses = [
   () => "",
 ];
 
-/** Returns a list of {filter, filters, sessions}. filter covers a number of filters, to which the sessions subscribe. */
+/** Returns a list of {filter, filters, sessions}. filter covers a list of filters, to which the sessions subscribe. */
 export function groupSubscribers(sessions) {
   const subscriptions = sessions.flatMap((session) => (session.filters ?? []).map((filter) => ({ filter, session })));
   const byFilter = Map.groupBy(subscriptions, ({ filter }) => filter);
@@ -56,6 +56,6 @@ export function groupSubscribers(sessions) {
 
   return [...Map.groupBy(groups, covering)].map(([filter, covered]) => {
     const members = covered.flat().flatMap((member) => byFilter.get(member));
-    return { filter, filters: covered.flat().length, sessions: [...new Set(members.map(({ session }) => session))] };
+    return { filter, filters: covered.flat(), sessions: [...new Set(members.map(({ session }) => session))] };
   });
 }

@@ -1,8 +1,10 @@
 // Recent connects, disconnects and refusals of clients.
+import { useState } from "../lib/preact-hooks.js";
 import { hasRole, useApi, withQuery } from "../api.js";
 import {
   Badge,
   Card,
+  Cut,
   Empty,
   Link,
   Loaded,
@@ -15,9 +17,10 @@ import {
   vhostColumn,
 } from "../components.js";
 import { count, dateTime } from "../format.js";
-import { route, setQuery } from "../state.js";
+import { route, selectedVhost, setQuery } from "../state.js";
 
-const shown = 200;
+const shownAtFirst = 200;
+const maxShown = 1000; // the API's limit
 const kinds = {
   connected: ["Connected", "good"],
   disconnected: ["Disconnected", "neutral"],
@@ -25,6 +28,8 @@ const kinds = {
   subscribe_refused: ["Subscribe refused", "bad"],
   publish_refused: ["Publish refused", "bad"],
   request_refused: ["Request refused", "warn"],
+  delivery_denied: ["Delivery denied", "bad"],
+  session_deleted: ["Session deleted", "warn"],
 };
 
 function Kind({ event: e }) {
@@ -33,6 +38,7 @@ function Kind({ event: e }) {
 }
 
 function EventTable({ filter }) {
+  const [shown, setShown] = useState(shownAtFirst);
   const result = useApi(withQuery("client-events", { ...filter, count: shown }));
   const columns = [
     {
@@ -57,7 +63,7 @@ function EventTable({ filter }) {
   return html`
     <${Loaded} result=${result}>${(events) => html`
       <${Table} columns=${columns} rows=${events} empty=${html`<${Empty} icon="unplug" title="No recent events">Each node keeps its clients’ latest events until it restarts.<//>`} />
-      ${events.length === shown && html`<div class="card-footer">Showing the newest ${shown} events. Search to see others.</div>`}`}
+      ${events.length === shown && html`<${Cut} onMore=${shown < maxShown && (() => setShown(maxShown))}>Showing the newest ${count(shown)} events. Search to see others.<//>`}`}
     <//>`;
 }
 
@@ -76,7 +82,7 @@ export function ClientEvents() {
     <${Page} title="Client events" description="Connects, disconnects and refusals on all nodes, also of clients that have gone.">
       <${Card}>
         <div class="toolbar"><${Search} label="Client ID, user or address" value=${search} onChange=${(text) => setQuery({ search: text })} /></div>
-        <${EventTable} filter=${{ search }} />
+        <${EventTable} filter=${{ search, vhost: selectedVhost.get() }} />
       <//>
     <//>`;
 }

@@ -1,5 +1,17 @@
-// What the overview shows of a broker that nobody uses yet.
-import { Card, Facts, html } from "../components.js";
+// What the overview shows to a new user, until the user dismisses it.
+import { session } from "../api.js";
+import { Button, Card, Facts, html } from "../components.js";
+import { createStore } from "../state.js";
+
+const dismissedKey = "trivium.first-steps.dismissed";
+
+/** Whether the user has dismissed the first steps in this browser. */
+export const firstStepsDismissed = createStore(localStorage.getItem(dismissedKey) !== null);
+
+function dismiss() {
+  localStorage.setItem(dismissedKey, "true");
+  firstStepsDismissed.set(true);
+}
 
 const documentation = "https://github.com/trivium-mq/trivium/blob/main/docs";
 
@@ -16,17 +28,29 @@ const listenerTitles = {
   "https/web-stomp": "STOMP over secure WebSocket",
 };
 
-// They are those of the README.
-const commands = `trivium queue create temperature
-trivium binding create amq.topic temperature --key 'home/+/temperature'
-trivium pub -p mqtt home/kitchen/temperature 21.5
-trivium sub -p amqp temperature --count 1
-trivium sub -p kafka temperature --count 1 --from-beginning`;
-
 /** Returns the address of a listener. One that listens on all interfaces is at the host of this page. */
 function addressOf({ ip_address: ip, port }) {
   if (ip === "0.0.0.0" || ip === "::") return `${location.hostname}:${port}`;
   return ip.includes(":") ? `[${ip}]:${port}` : `${ip}:${port}`;
+}
+
+/** Returns the commands of the README, with the addresses of this broker. One whose protocol is off is left out. */
+function commandsFor(listeners) {
+  function client(protocol, command) {
+    const [plain, secure] = [protocol, `${protocol}/ssl`].map((name) => listeners.find((l) => l.protocol === name));
+    if (plain) return `${command} -s ${addressOf(plain)}`;
+    return secure && `${command} -s ${addressOf(secure)} --tls`;
+  }
+
+  const url = `--url ${location.origin}${location.pathname.replace(/\/$/, "")}`;
+  const commands = [
+    `trivium queue create temperature ${url}`,
+    `trivium binding create amq.topic temperature --key 'home/+/temperature' ${url}`,
+    client("mqtt", "trivium pub -p mqtt home/kitchen/temperature 21.5"),
+    client("amqp", "trivium sub -p amqp temperature --count 1"),
+    client("kafka", "trivium sub -p kafka temperature --count 1 --from-beginning"),
+  ];
+  return commands.filter(Boolean).join("\n");
 }
 
 export function FirstSteps({ listeners }) {
@@ -36,11 +60,12 @@ export function FirstSteps({ listeners }) {
   });
   const link = (page, title) => html`<a href="${documentation}/${page}" target="_blank" rel="noreferrer">${title}</a>`;
   return html`
-    <div class="columns">
-      <${Card} title="Send your first message" note="This broker has no queue, topic or client yet.">
+    <div class="columns first-columns">
+      <${Card} title="Send your first message" actions=${html`<${Button} variant="quiet" label="Dismiss the first steps" onClick=${dismiss}>Dismiss<//>`}>
         <div class="card-body first-steps">
-          <p>These commands publish a reading over MQTT, consume it over AMQP, and replay it over Kafka.</p>
-          <pre>${commands}</pre>
+          <p>These commands publish a reading over MQTT, consume it over AMQP, and replay it over Kafka.
+            ${session.get().name !== "guest" && " Set TRIVIUM_USER and TRIVIUM_PASSWORD to your login first."}</p>
+          <pre>${commandsFor(listeners)}</pre>
           <div>${link("getting-started.md", "Getting started")} explains them. See also ${link("README.md", "the documentation")}.</div>
         </div>
       <//>

@@ -1,10 +1,11 @@
 // The flow map: how a tenant's messages get from publishers to consumers.
-import { useMemo, useRef } from "../lib/preact-hooks.js";
+import { useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { hasRole, usePolling, withQuery } from "../api.js";
 import {
   Badge,
   Button,
   Card,
+  Cut,
   Empty,
   Icon,
   Link,
@@ -14,13 +15,14 @@ import {
   Scroller,
   Search,
   Table,
+  TenantChoice,
   html,
   useWidth,
 } from "../components.js";
 import { graphBuilder, kinds, loadLists } from "../flow/model.js";
 import { around, condense, layOut, sharedPattern } from "../flow/view.js";
 import { compact, count, rate, sum } from "../format.js";
-import { defaultVhost, href, route, setQuery, vhosts } from "../state.js";
+import { href, route, setQuery, usePageTenant, vhosts } from "../state.js";
 
 const maxListed = 50;
 const minZoom = 0.78; // a wider map scrolls
@@ -157,10 +159,11 @@ function Legend({ subscribers: { sessions, partial } }) {
 
 /** Lists nodes, those with problems and the longest backlogs first. */
 function Members({ vhost, title, nodes }) {
+  const [listed, setListed] = useState(maxListed);
   const backlog = (node) => node.figures.waiting ?? node.figures.behind ?? 0;
   const rows = nodes
     .toSorted((a, b) => b.problems.length - a.problems.length || backlog(b) - backlog(a))
-    .slice(0, maxListed);
+    .slice(0, listed);
   const columns = [
     { title: "Name", cell: (node) => html`<${Link} to=${node.page} query=${node.query}>${node.name}<//>` },
     { title: "Kind", wide: true, cell: (node) => html`<${Muted}>${node.caption}<//>` },
@@ -174,7 +177,7 @@ function Members({ vhost, title, nodes }) {
   return html`
     <${Card} title=${title}>
       <${Table} columns=${columns} rows=${rows} rowKey=${(node) => node.id} empty=${html`<${Empty} icon="search" title="Nothing matches" />`} />
-      ${nodes.length > rows.length && html`<div class="card-footer">Showing ${rows.length} of ${count(nodes.length)}. Search by name to see others.</div>`}
+      ${nodes.length > rows.length && html`<${Cut} onMore=${() => setListed(listed * 4)}>Showing ${count(rows.length)} of ${count(nodes.length)}. Search by name to see others.<//>`}
     <//>`;
 }
 
@@ -206,7 +209,8 @@ function FlowMap({ vhost, graph }) {
       <div class="toolbar">
         <${Search} label="Find an object" value=${search} onChange=${(text) => setQuery({ search: text })} />
         <div class="actions">
-          <${Muted}>${title ? `Upstream and downstream of ${title}` : focus ? "The selected object does not exist" : `Tenant ${vhost}`}<//>
+          ${focus && html`<${Muted}>${title ? `Upstream and downstream of ${title}` : "The selected object does not exist"}<//>`}
+          <${TenantChoice} vhost=${vhost} />
           ${focus && html`<${Button} onClick=${() => (location.hash = flowOf(vhost))}>Show everything<//>`}
         </div>
       </div>
@@ -234,10 +238,9 @@ function TenantFlow({ vhost }) {
 }
 
 export function Flow() {
-  const named = route.use().query.vhost;
-  const vhost = vhosts.get().includes(named) ? named : defaultVhost();
+  const vhost = usePageTenant();
   return html`
     <${Page} title="Flow map" description="How messages get from publishers to consumers. Select a box to see only its flow, or its name to open it.">
-      ${vhost ? html`<${TenantFlow} key=${vhost} vhost=${vhost} />` : html`<${Empty} icon="shield" title="You have access to no tenant" />`}
+      <${TenantFlow} key=${vhost} vhost=${vhost} />
     <//>`;
 }

@@ -1,6 +1,5 @@
-// MQTT sessions and retained messages.
-import { useState } from "../lib/preact-hooks.js";
-import { path, request, useApi, withQuery } from "../api.js";
+// MQTT sessions.
+import { path, useApi } from "../api.js";
 import {
   Badge,
   Button,
@@ -12,21 +11,17 @@ import {
   Loaded,
   Muted,
   Page,
-  Pager,
-  Scroller,
-  Search,
-  Table,
+  PagedTable,
   html,
   numberColumn,
   vhostColumn,
 } from "../components.js";
-import { confirm } from "../dialogs.js";
-import { bytes, compareNames, dateTime, duration, plural } from "../format.js";
-import { Allowed, mayManageClientOf } from "../permissions.js";
-import { defaultVhost, inSelectedVhost, navigate, route, setQuery } from "../state.js";
+import { confirmDiscard } from "../discard.js";
+import { dateTime, duration } from "../format.js";
+import { mayManageClientOf } from "../permissions.js";
+import { inSelectedVhost, navigate, route } from "../state.js";
 import { RecentEvents } from "./client-events.js";
-import { Payload, preview } from "../payload/viewer.js";
-import { ExpandableRow } from "./messages.js";
+import { SubscriptionFilter } from "./subscription-denial.js";
 
 const storageNames = { session: "The session", share: "A share group", memory: "Nowhere: delivered from memory" };
 
@@ -43,15 +38,13 @@ function expiry(session) {
 }
 
 function deleteSession(s) {
-  confirm({
+  confirmDiscard({
     title: `Delete the session of ${s.client_id}?`,
-    text:
-      `Its ${plural(s.subscriptions, "subscription")} and ${plural(s.messages_ready + s.messages_unacknowledged, "stored message")} will be deleted.` +
-      " A shared subscription that has no other subscriber is deleted with its messages, unless it was declared as a queue." +
-      (s.connected ? " The client is disconnected." : ""),
+    vhost: s.vhost,
     action: "Delete",
-    done: "Deleted the session.",
-    run: () => request("DELETE", path`mqtt/sessions/${s.vhost}/${s.client_id}`).then(() => navigate("sessions")),
+    url: path`mqtt/sessions/${s.vhost}/${s.client_id}`,
+    done: "Deleted the session",
+    after: () => route.get().segments.length > 1 && navigate("sessions"),
   });
 }
 
@@ -86,7 +79,7 @@ export function Session({ args: [vhost, clientID] }) {
   const result = useApi(path`mqtt/sessions/${vhost}/${clientID}`);
   const s = result.data;
   const columns = [
-    { title: "Filter", cell: (sub) => html`<code>${sub.filter}</code>` },
+    { title: "Filter", cell: (sub) => html`<${SubscriptionFilter} subscription=${sub} />` },
     { title: "QoS", cell: (sub) => sub.qos },
     {
       title: "Stored in",
@@ -116,71 +109,9 @@ export function Session({ args: [vhost, clientID] }) {
           ]} />
         <//>
         <${Card} title="Subscriptions">
-          <${Table} columns=${columns} rows=${s.subscription_details} empty=${html`<${Empty} title="No subscriptions" />`} />
+          <${PagedTable} columns=${columns} rows=${s.subscription_details} empty=${html`<${Empty} title="No subscriptions" />`} />
         <//>`}
       <//>
       <${RecentEvents} vhost=${vhost} clientID=${clientID} />
-    <//>`;
-}
-
-function RetainedRow({ vhost, message: m }) {
-  function remove(event) {
-    event.stopPropagation();
-    confirm({
-      title: `Delete the retained message of ${m.topic}?`,
-      text: "An empty retained message is published to the topic. Current subscribers receive it.",
-      action: "Delete",
-      done: "Deleted the retained message.",
-      run: () => request("DELETE", path`mqtt/retained/${vhost}/${m.topic}`),
-    });
-  }
-  return html`
-    <${ExpandableRow} label=${html`<span class="name">${m.topic}</span>`} columns="6" details=${() => html`<${Payload} message=${m} />`}>
-      <td class="clipped preview">${preview(m)}</td>
-      <td class="text-end">${m.qos}</td>
-      <td class="text-end"><${Muted}>${bytes(m.payload_bytes)}<//></td>
-      <td class="text-nowrap"><${Muted}>${m.expires_at ? dateTime(m.expires_at) : "Never"}<//></td>
-      <td class="text-end"><${Allowed} vhost=${vhost} write=${{ mqtt: m.topic }}><${Button} variant="quiet" icon="trash" label="Delete ${m.topic}" onClick=${remove} /><//></td>
-    <//>`;
-}
-
-export function Retained() {
-  const vhost = defaultVhost();
-  const { search } = route.use().query;
-  const [pages, setPages] = useState([]); // the last topic of each earlier page
-  const result = useApi(withQuery(path`mqtt/retained/${vhost}`, { filter: search, after: pages.at(-1) }));
-  function onSearch(text) {
-    setPages([]);
-    setQuery({ search: text });
-  }
-  return html`
-    <${Page} title="Retained messages" description="The last retained MQTT message of each topic, which new subscribers receive.">
-      <${Card}>
-        <div class="toolbar">
-          <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${onSearch} />
-          <${Muted}>Tenant ${vhost}<//>
-        </div>
-        <${Loaded} result=${result}>${({ messages, more }) => html`
-          ${
-            messages.length === 0
-              ? html`<${Empty} icon="pin" title="No retained messages">${search && "Use + for one topic level, and # for all remaining levels."}<//>`
-              : html`
-            <${Scroller}>
-              <table class="table table-hover">
-                <thead>
-                  <tr><th>Topic</th><th>Payload</th><th class="text-end">QoS</th><th class="text-end">Size</th><th>Expires</th><th><span class="visually-hidden">Actions</span></th></tr>
-                </thead>
-                <tbody>${messages.toSorted((a, b) => compareNames(a.topic, b.topic)).map((m) => html`<${RetainedRow} key=${m.topic} vhost=${vhost} message=${m} />`)}</tbody>
-              </table>
-            <//>`
-          }
-          ${
-            (more || pages.length > 0) &&
-            html`
-            <${Pager} text="Page ${pages.length + 1}" onPrevious=${pages.length ? () => setPages(pages.slice(0, -1)) : null}
-              onNext=${more ? () => setPages([...pages, messages.at(-1).topic]) : null} />`
-          }`}
-        <//>
-      <//>
     <//>`;
 }

@@ -1,5 +1,5 @@
 // The start page: totals, charts, the deepest queues and the nodes.
-import { useRef, useState } from "../lib/preact-hooks.js";
+import { useRef } from "../lib/preact-hooks.js";
 import { hasRole, request, useApi, usePolling } from "../api.js";
 import { Chart, useSamples } from "../chart.js";
 import {
@@ -17,8 +17,9 @@ import {
   numberColumn,
 } from "../components.js";
 import { age, count, duration, plural, protocolNames, rate } from "../format.js";
+import { inSelectedVhost, route, selectedVhost, setQuery } from "../state.js";
 import { Nodes } from "./cluster.js";
-import { FirstSteps } from "./first-steps.js";
+import { FirstSteps, firstStepsDismissed } from "./first-steps.js";
 import { Problems } from "./problems.js";
 
 const ranges = { 300: "5 min", 900: "15 min", 3600: "1 hour" };
@@ -72,7 +73,7 @@ function OwnCharts({ overview, seconds }) {
 
 function DeepestQueues() {
   const result = useApi(
-    "queues?page=1&page_size=5&sort=messages&sort_reverse=true&columns=name,vhost,messages,consumers",
+    `${inSelectedVhost("queues")}?page=1&page_size=5&sort=messages&sort_reverse=true&columns=name,vhost,messages,consumers`,
     15000,
   );
   const columns = [
@@ -108,23 +109,26 @@ function UnroutedExample({ example: { vhost, mqtt_topic: key, timestamp } }) {
 
 export function Overview() {
   const result = useApi("overview");
-  const [range, setRange] = useState("300");
+  const { query } = route.use();
+  const range = Object.hasOwn(ranges, query.range) ? query.range : "300";
+  const isDismissed = firstStepsDismissed.use();
   const monitor = hasRole("monitoring");
   const o = result.data;
   const nodes = useApi(monitor ? "nodes?columns=name,running" : null, 10000).data;
   const nodesUp = nodes ? ` · ${nodes.filter((n) => n.running).length} of ${plural(nodes.length, "node")} up` : "";
   const mayBeUnused = monitor && o?.object_totals.queues === 0 && o.object_totals.connections === 0;
   const topics = useApi(mayBeUnused ? "topics?page=1&page_size=1&columns=name" : null);
-  const isUnused = mayBeUnused && !topics.error && !topics.data?.total_count;
+  const isUnused = mayBeUnused && !isDismissed && !topics.error && !topics.data?.total_count;
   const charts = monitor
     ? html`<${BrokerCharts} seconds=${Number(range)} />`
     : html`<${OwnCharts} overview=${o} seconds=${Number(range)} />`;
   return html`
     <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}${nodesUp}`}
-      actions=${!isUnused && html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
+      actions=${!isUnused && html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${(seconds) => setQuery({ range: seconds })} />`}>
       <${Problems} />
       <${Loaded} result=${result}>${({ message_stats: stats, queue_totals: depth, object_totals: objects }) => html`
         <${Missing} overview=${o} />
+        ${selectedVhost.get() && html`<p><${Muted}>The totals and charts cover all tenants that you can see.<//></p>`}
         <${Stats} items=${[
           ["Publish rate", rate(stats.publish_details.rate), `${count(stats.publish)} in total`],
           ["Delivery rate", rate(stats.deliver_get_details.rate), `${rate(stats.redeliver_details.rate)} redelivered`],
@@ -142,7 +146,8 @@ export function Overview() {
           ["Connections", count(objects.connections), plural(objects.consumers, "consumer")],
         ]} />
         ${o.unroutable_example && html`<${UnroutedExample} example=${o.unroutable_example} />`}
-        ${isUnused ? topics.data && html`<${FirstSteps} listeners=${o.listeners} />` : charts}
+        ${monitor && !isDismissed && html`<${FirstSteps} listeners=${o.listeners} />`}
+        ${!isUnused && charts}
         <div class="columns"><${DeepestQueues} />${monitor && html`<${Nodes} />`}</div>`}
       <//>
     <//>`;

@@ -1,10 +1,11 @@
 // The list of problems, as `trivium status` shows it.
+import { useState } from "../lib/preact-hooks.js";
 import { path, useApi } from "../api.js";
-import { Alert, Badge, Card, Link, Muted, html } from "../components.js";
+import { Alert, Badge, Card, Cut, Link, Muted, html } from "../components.js";
 import { dateTime, duration, plural } from "../format.js";
 import { selectedVhost } from "../state.js";
 
-const maxShown = 20;
+const shownAtFirst = 20;
 
 // The page of a problem's object, by its type.
 const pages = {
@@ -46,10 +47,11 @@ function Problem({ problem: p }) {
 }
 
 function ProblemList({ problems }) {
+  const [shown, setShown] = useState(shownAtFirst);
   return html`
     <${Card} title="Problems">
-      <ul class="problems">${problems.slice(0, maxShown).map((p) => html`<${Problem} problem=${p} />`)}</ul>
-      ${problems.length > maxShown && html`<div class="card-footer">${plural(problems.length - maxShown, "more problem")}; run trivium status to see all.</div>`}
+      <ul class="problems">${problems.slice(0, shown).map((p) => html`<${Problem} problem=${p} />`)}</ul>
+      ${problems.length > shown && html`<${Cut} onMore=${() => setShown(shown * 5)}>${plural(problems.length - shown, "more problem")}<//>`}
     <//>`;
 }
 

@@ -13,9 +13,11 @@ import {
   Page,
   Pairs,
   Table,
+  TenantChoice,
   html,
 } from "../components.js";
-import { defaultVhost, route, setQuery } from "../state.js";
+import { route, setQuery, usePageTenant } from "../state.js";
+import { SubscriptionFilter } from "./subscription-denial.js";
 
 const kinds = {
   queue: ["Queue", "queues"],
@@ -25,7 +27,8 @@ const kinds = {
 };
 const ways = { binding: "A binding", name: "Its name", filter: "Its topic filter" };
 
-function Result({ vhost, url, client }) {
+function Result({ vhost, url, client, exchange }) {
+  const result = useApi(url, 0);
   const destinations = [
     { title: "Name", cell: (d) => html`<${Link} to=${[kinds[d.kind][1], vhost, d.name]}>${d.name}<//>` },
     { title: "Kind", cell: (d) => kinds[d.kind][0] },
@@ -55,7 +58,7 @@ function Result({ vhost, url, client }) {
   ];
   const subscriptions = [
     { title: "Client ID", cell: (s) => html`<${Link} to=${["sessions", vhost, s.client_id]}>${s.client_id}<//>` },
-    { title: "Filter", cell: (s) => html`<code>${s.filter}</code>` },
+    { title: "Filter", cell: (s) => html`<${SubscriptionFilter} subscription=${s} />` },
     { title: "QoS", cell: (s) => s.qos },
     { title: "User", cell: (s) => s.user },
     {
@@ -71,14 +74,17 @@ function Result({ vhost, url, client }) {
     <${Empty} icon="radio-tower" title=${client ? `No subscription of ${client} matches` : "No subscription matches"}>
       A refused subscription or a disconnect shows in the <${Link} to=${["events"]} query=${{ search: client }}>client events<//>.
     <//>`;
+  if (exchange && result.error?.status === 404)
+    return html`<${Alert}>The exchange “${exchange}” does not exist in tenant ${vhost}. See <${Link} to=${["exchanges"]}>the exchanges<//>.<//>`;
   return html`
-    <${Loaded} result=${useApi(url, 0)}>${(r) => html`
+    <${Loaded} result=${result}>${(r) => html`
       ${r.incomplete && html`<${Alert} tone="warning">The result is incomplete. Enter a client ID to look for one client’s subscriptions.<//>`}
       ${r.refused && html`<${Alert}>The publish is refused. ${r.refused}<//>`}
       ${r.skipped.map((s) => html`<${Alert} tone="warning"><strong>Skipped ${s.name}.</strong> ${s.reason} ${s.decision && `It needs ${s.decision}.`} ${s.advice}<//>`)}
       <${Card} title="Queues, topics and shared subscriptions">
         <${Table} columns=${destinations} rows=${r.destinations} empty=${html`<${Empty} title="None would store the message" />`} />
       <//>
+      ${r.nearest_subscriptions && html`<${Card} title="Nearest subscriptions" note="None of them matches. The most similar filter comes first."><${Table} columns=${subscriptions} rows=${r.nearest_subscriptions} /><//>`}
       ${r.nearest_bindings && html`<${Card} title="Nearest bindings" note="None of them matches. The most similar key comes first."><${Table} columns=${steps} rows=${r.nearest_bindings} /><//>`}
       ${r.steps.length > 0 && html`<${Card} title="Bindings followed"><${Table} columns=${steps} rows=${r.steps} /><//>`}
       <${Card} title="MQTT subscriptions"><${Table} columns=${subscriptions} rows=${r.subscriptions} empty=${noSubscription} /><//>`}
@@ -92,7 +98,7 @@ function Field({ label, name, value, ...attributes }) {
 export function RouteTest() {
   const { query } = route.use();
   const { exchange, key, headers, user, client, run } = query;
-  const vhost = query.vhost || defaultVhost();
+  const vhost = usePageTenant();
   const amqp = Boolean(exchange);
   const target = amqp ? { exchange, routing_key: key } : { mqtt_topic: key };
   const url = run && withQuery(path`route-test/${vhost}`, { ...target, headers, user, client_id: client });
@@ -106,7 +112,7 @@ export function RouteTest() {
         <div class="toolbar">
           <${Choice} label="Protocol" options=${{ mqtt: "MQTT topic", amqp: "AMQP routing key" }} value=${amqp ? "amqp" : "mqtt"}
             onChange=${(choice) => setQuery({ exchange: choice === "amqp" ? exchange || "amq.topic" : null, run: null })} />
-          <${Muted}>Tenant ${vhost}<//>
+          <${TenantChoice} vhost=${vhost} />
         </div>
         <form class="inline-form" key=${amqp} onSubmit=${onSubmit}>
           ${amqp && html`<${Field} label="Exchange" name="exchange" value=${exchange} required />`}
@@ -117,6 +123,6 @@ export function RouteTest() {
           <${Button} type="submit" variant="primary" icon="search">Test<//>
         </form>
       <//>
-      ${url && html`<${Result} key=${url + run} vhost=${vhost} url=${url} client=${client} />`}
+      ${url && html`<${Result} key=${url + run} vhost=${vhost} url=${url} client=${client} exchange=${exchange} />`}
     <//>`;
 }

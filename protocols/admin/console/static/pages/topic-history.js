@@ -2,22 +2,30 @@
 //
 // A search reads a log from a time to its end, oldest first. To show the newest part first, a range is searched in
 // parts, of which each reaches four times as far back as the one before. Together they read the range 1.33 times.
-import { useEffect, useState } from "../lib/preact-hooks.js";
+import { useEffect, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, usePolling, withQuery } from "../api.js";
 import { html } from "../components.js";
+import { byteOrderMark, csvLine } from "../csv.js";
 import { openForm } from "../dialogs.js";
+import { payloadBytes } from "../format.js";
 import { saveFile } from "../json.js";
+import { birthTopicOf, decode, decodingOf } from "../payload/decoding.js";
+import { decodeText } from "../payload/text.js";
 import { TopicKey } from "./topic-key.js";
+import { checkTopicKey, logNameOf } from "./topic-names.js";
 
 const maxLogs = 10;
 const shortestPart = 10000; // ms
 const growth = 4;
 const pageSize = 500;
 const busyDelay = 1000; // ms before a search is repeated that found all of the user's searches in use
+const storeDelay = 1000; // ms after which a message that the watch has seen is in the log too
+const maxClockError = 60000; // ms between the browser's clock and the broker's
+const maxColumns = 200; // for the fields of the payloads in a CSV file
 
 // What the page holds of a range, and what it holds of a download.
 const shown = { messages: 50000, bytes: 32 << 20, payload: 256 * 1024 };
-const downloaded = { bytes: 256 << 20, payload: 8 << 20 };
+const downloaded = { bytes: 256 << 20, payload: 8 << 20, overhead: 100 };
 
 /** Resolves to the queues and topics that get a topic's messages. The user's readable ones with the longest history come first. */
 async function findLogs(vhost, topic, signal) {
@@ -50,6 +58,7 @@ async function* search({ vhost, log, topic }, { since, until }, truncate, signal
     try {
       const page = await request("GET", withQuery(path`logs/${vhost}/${log}/search`, { ...conditions, cursor }), {
         signal,
+        timeout: 60000, // the log may be in an object store
       });
       scanned += page.scanned;
       cursor = page.cursor;
@@ -77,7 +86,7 @@ const byTime = (a, b) => a.timestamp - b.timestamp;
 
 /** Reads a range, and calls changed with the state of useHistory after each page. */
 async function load(source, range, signal, changed) {
-  let state = { messages: [], progress: 0 };
+  let state = { messages: [], progress: 0, searchedAt: Date.now() };
   let [size, reached] = [0, 0];
   for (const part of partsOf(range, Date.now())) {
     const newer = state.messages;
@@ -103,21 +112,75 @@ async function load(source, range, signal, changed) {
   changed({ ...state, done: true });
 }
 
+/** Resolves to the state of useHistory with the messages that were stored after its last search. */
+async function withNewer(source, state, signal) {
+  const coveredUntil = Date.now();
+  await new Promise((resolve) => setTimeout(resolve, storeDelay));
+
+  const since = Math.max(state.messages.at(-1)?.timestamp ?? 0, state.searchedAt - maxClockError);
+  const idOf = (message) => `${message.partition} ${message.offset}`;
+  const known = new Set(state.messages.filter((message) => message.timestamp >= since).map(idOf));
+  const searchedAt = Date.now();
+  const found = [];
+  for await (const { messages } of search(source, { since }, shown.payload, signal)) {
+    found.push(
+      ...messages
+        .filter((message) => !known.has(idOf(message)))
+        .map((message) => ({ ...message, topic: source.topic })),
+    );
+    if (found.length > shown.messages) throw new Error("The gap has too many messages to show.");
+  }
+
+  const all = state.messages.concat(found.sort(byTime));
+  let size = 0;
+  const lastTooOld = all.findLastIndex((message, i) => {
+    size += message.payload.length;
+    return size > shown.bytes || all.length - i > shown.messages;
+  });
+  const limited = state.limited || lastTooOld >= 0;
+  return { ...state, messages: all.slice(lastTooOld + 1), limited, searchedAt, coveredUntil, joinedAt: Date.now() };
+}
+
 /**
- * Reads the last `range` ms of source, which is {vhost, log, topic} or null, until the component is removed.
- * Returns {messages, progress, done, limited, error, joinedAt}. The messages are oldest first. limited says that the
- * range has more than the page can hold, and joinedAt is the time at which the newest part was complete.
+ * Reads the last `range` ms of source, which is {vhost, log, topic} or null, until the component is removed. Whenever
+ * gaps grows, which counts the gaps in the live messages, it also reads what has been stored since.
+ * Returns {messages, progress, done, limited, error, joinedAt, coveredUntil, filledGaps}. The messages are oldest first.
+ * limited says that the range has more than the page can hold, and joinedAt is the time at which the newest part was
+ * complete. The live messages up to the time coveredUntil, and those of the first filledGaps gaps, are among the messages.
  */
-export function useHistory(source, range) {
+export function useHistory(source, range, gaps) {
   const [state, setState] = useState({ messages: [] });
+  const [attempt, setAttempt] = useState(0);
+  const reading = useRef({}); // the signal of the range, the gaps that were tried, and whether one is being filled
   useEffect(() => {
     const abort = new AbortController();
     const changed = (next) => abort.signal.aborted || setState(next);
+    reading.current = { signal: abort.signal, triedGaps: 0 };
     changed({ messages: [], progress: 0 });
     if (source)
       load(source, range, abort.signal, changed).catch((error) => changed((last) => ({ ...last, error, done: true })));
     return () => abort.abort();
-  }, [JSON.stringify(source), range]);
+  }, [JSON.stringify(source), range, attempt]);
+
+  useEffect(() => {
+    const current = reading.current;
+    if (!source || !state.done || current.isFilling || gaps <= current.triedGaps) return;
+
+    current.triedGaps = gaps;
+    if (state.error) {
+      setAttempt(gaps); // the connection may be back
+      return;
+    }
+
+    current.isFilling = true;
+    withNewer(source, state, current.signal)
+      .then((next) => ({ ...next, filledGaps: gaps }))
+      .catch(() => ({ ...state })) // the page goes on showing the gap
+      .then((next) => {
+        current.isFilling = false;
+        if (!current.signal.aborted) setState(next);
+      });
+  }, [gaps, state]);
   return state;
 }
 
@@ -147,69 +210,83 @@ export async function readBackTo(vhost, topic, time, signal, changed) {
   }
 }
 
-/** Quotes a field (RFC 4180). A spreadsheet would run a text that begins like a formula, so that gets an apostrophe. */
-function csvField(value) {
-  const text = String(value);
-  const isFormula = /^[=+\-@\t\r]/.test(text) && !Number.isFinite(Number(text));
-  return isFormula || /[",\r\n]/.test(text) ? `"${isFormula ? "'" : ""}${text.replaceAll('"', '""')}"` : text;
+/** Returns the first cells of the line of a message. A text in another character set becomes readable. */
+function csvCells(message) {
+  const { charset, gzip } = decodingOf(message);
+  const isText = charset && !gzip;
+  const payload = isText ? decodeText(payloadBytes(message), charset) : message.payload;
+  return [
+    new Date(message.timestamp).toISOString(),
+    message.topic,
+    payload,
+    isText ? "string" : message.payload_encoding,
+  ];
 }
 
-const fileFormats = {
-  csv: {
-    type: "text/csv",
-    head: "time,topic,payload,payload_encoding\r\n",
-    line: (m, topic) =>
-      [new Date(m.timestamp).toISOString(), topic, m.payload, m.payload_encoding].map(csvField).join(",") + "\r\n",
-  },
-  jsonl: {
-    type: "application/x-ndjson",
-    head: "",
-    line: ({ timestamp, payload, payload_encoding, truncated, properties }, topic) =>
-      JSON.stringify({
-        time: new Date(timestamp).toISOString(),
-        topic,
-        payload,
-        payload_encoding,
-        truncated: truncated || undefined,
-        properties,
-      }) + "\n",
-  },
-};
+/** Resolves to the lines of a CSV file. Each field that can be charted has a column. */
+async function csvFile(messages, withBirth, signal) {
+  const names = new Set();
+  const fields = [];
+  for (let at = 0; at < messages.length; at += pageSize) {
+    const digests = await decode(messages.slice(at, at + pageSize).map(withBirth), { brief: true, signal });
+    signal.throwIfAborted();
+    for (const { numbers = [] } of digests) {
+      for (const [name] of numbers) if (names.size < maxColumns) names.add(name);
+      fields.push(new Map(numbers.map(([name, value, state]) => [name, state ?? value])));
+    }
+  }
 
-/** Saves the whole range as "csv" or "jsonl", also if the page shows only a part. */
-export async function downloadHistory(source, range, extension, signal) {
-  const format = fileFormats[extension];
-  const lines = [];
+  const columns = [...names];
+  const lines = messages.map((message, i) =>
+    csvLine([...csvCells(message), ...columns.map((name) => fields[i].get(name))]),
+  );
+  return [byteOrderMark, csvLine(["time", "topic", "payload", "payload_encoding", ...columns]), ...lines];
+}
+
+function jsonLine({ timestamp, topic, payload, payload_encoding, truncated, properties }) {
+  const time = new Date(timestamp).toISOString();
+  return `${JSON.stringify({ time, topic, payload, payload_encoding, truncated: truncated || undefined, properties })}\n`;
+}
+
+/** Saves the whole range as "csv" or "jsonl", also if the page shows only a part. withBirth is a result of useBirths. */
+export async function downloadHistory(source, range, extension, withBirth, signal) {
+  const all = [];
   let size = 0;
   for await (const { messages } of search(source, { since: Date.now() - range }, downloaded.payload, signal)) {
     for (const message of messages) {
-      lines.push({ timestamp: message.timestamp, text: format.line(message, source.topic) });
-      size += lines.at(-1).text.length;
+      all.push({ ...message, topic: source.topic });
+      size += message.payload.length + source.topic.length + downloaded.overhead;
     }
     if (size > downloaded.bytes)
       throw new Error("The range exceeds 256 MiB. Choose a shorter one, or use trivium topic search --mqtt-topic.");
   }
+  all.sort(byTime);
 
-  const name = `${source.topic.replace(/[^\w.-]+/g, "-")}.${extension}`;
-  saveFile(name, format.type, [format.head, ...lines.sort(byTime).map((line) => line.text)]);
+  const name = `${source.topic.replace(/[^\p{L}\p{M}\p{N}_.-]+/gu, "-")}.${extension}`;
+  if (extension === "csv") saveFile(name, "text/csv", await csvFile(all, withBirth, signal));
+  else saveFile(name, "application/x-ndjson", all.map(jsonLine));
 }
+
+/** Returns the filter of what a topic's history needs. For Sparkplug, that includes the device's birth messages. */
+const historyFilterOf = (topic) => (birthTopicOf(topic) ? topic.split("/").with(2, "+").join("/") : topic);
 
 /** Offers to keep a topic's later messages in a new Kafka topic. */
 export function storeTopic(vhost, topic) {
   const [day, gib] = [86400e3, 2 ** 30];
   openForm({
     title: `Keep the history of ${topic}`,
+    tenant: vhost,
     text: "Later messages are stored in a new Kafka topic. The oldest are deleted when it reaches either limit.",
     action: "Keep history",
     fields: [
       {
         name: "filter",
         label: "Topic filter",
-        value: topic,
+        value: historyFilterOf(topic),
         required: true,
         help: ({ filter }) => html`<${TopicKey} value=${filter} />`,
       },
-      { name: "name", label: "Kafka topic", value: `history.${topic.replace(/[^\w.-]+/g, ".")}`, required: true },
+      { name: "name", label: "Kafka topic", type: "name", value: `history.${logNameOf(topic)}`, required: true },
       {
         name: "age",
         label: "Maximum age",
@@ -224,6 +301,7 @@ export function storeTopic(vhost, topic) {
       },
     ],
     async submit({ filter, name, age, size }) {
+      await checkTopicKey(filter);
       const url = path`topics/${vhost}/${name}`;
       const body = { partitions: 1, retention_ms: Number(age), retention_bytes: Number(size) };
       await request("PUT", url, { body, headers: { "If-None-Match": "*" } }); // the limits of an existing topic must not change
@@ -231,7 +309,7 @@ export function storeTopic(vhost, topic) {
       try {
         await request("POST", path`bindings/${vhost}/e/amq.topic/q/${name}`, { body: { routing_key: filter } });
       } catch (error) {
-        await request("DELETE", url).catch(() => {}); // so that the form can be submitted again
+        await request("DELETE", `${url}?max_discard=0`).catch(() => {}); // so that the form can be submitted again
         throw error;
       }
       return `${name} now stores ${filter}.`;

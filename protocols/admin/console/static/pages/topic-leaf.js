@@ -2,23 +2,24 @@
 import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
 import { Alert, Badge, Button, Card, Choice, Empty, Link, Muted, Table, html } from "../components.js";
-import { confirm, notify, openForm } from "../dialogs.js";
+import { notify, openForm } from "../dialogs.js";
 import { age, bytes, count, dateTime, duration, plural, retention } from "../format.js";
+import { isOutage } from "../freshness.js";
 import { birthTopicOf, choices, decode, decodingOf, schema } from "../payload/decoding.js";
 import { Payload, preview } from "../payload/viewer.js";
-import { AllowedToCreate } from "../permissions.js";
+import { Allowed } from "../permissions.js";
 import { route, setQuery } from "../state.js";
-import { downloadHistory, readBackTo, storeTopic, useHistory, useLogs } from "./topic-history.js";
+import { deleteRetained } from "./retained.js";
+import { describeDenial } from "./subscription-denial.js";
+import { BirthNote, useBirths } from "./topic-births.js";
+import { downloadHistory, storeTopic, useHistory, useLogs } from "./topic-history.js";
+import { join, useLive } from "./topic-live.js";
 import { Numbers } from "./topic-numbers.js";
 
 const maxPayload = 256 * 1024;
 const rowsAtOnce = 20; // of the table
-const maxLive = { messages: 10000, bytes: 32 << 20 };
 const decodedAtOnce = 2000;
-const retryDelay = 3000;
-
-// The watch reports a message up to this many ms after the search has found it.
-const watchDelay = 3000;
+const maxDenials = 5; // that the notification of a publish names
 
 const hour = 3600e3;
 const ranges = { "5m": hour / 12, "1h": hour, "6h": 6 * hour, "24h": 24 * hour, "7d": 168 * hour, "30d": 720 * hour };
@@ -30,95 +31,6 @@ const rangeLabels = {
   "7d": "7 days",
   "30d": "30 days",
 };
-
-/** Returns the live messages with further ones, which have arrived evenly during the last interval ms. */
-function withMessages(live, messages, interval) {
-  const now = Date.now();
-  const added = messages.map((message, i) => ({
-    ...message,
-    timestamp: now - (interval * (messages.length - 1 - i)) / messages.length,
-  }));
-  const all = [...live, ...added].slice(-maxLive.messages);
-
-  let size = 0;
-  return all.slice(all.findLastIndex((message) => (size += message.payload.length) > maxLive.bytes) + 1);
-}
-
-/** Returns {live, started, error}. live has the messages since the topic was opened, oldest first. topic may be null. */
-function useLive(vhost, topic) {
-  const [state, setState] = useState({ live: [] });
-  useEffect(() => {
-    const abort = new AbortController();
-    const { signal } = abort;
-    function onLine({ topics, interval_ms }) {
-      setState((last) =>
-        topics.length || last.error || !last.started
-          ? { live: withMessages(last.live, topics, interval_ms), started: true }
-          : last,
-      );
-    }
-
-    (async () => {
-      while (topic && !signal.aborted) {
-        try {
-          await request("GET", withQuery(path`mqtt/topics/${vhost}`, { topic, seconds: 45 }), { signal, onLine });
-        } catch (error) {
-          if (!signal.aborted) setState((last) => ({ ...last, started: true, error }));
-          if (error.status === 400 || error.status === 401) return;
-          await new Promise((resolve) => setTimeout(resolve, retryDelay));
-        }
-      }
-    })();
-    return () => abort.abort();
-  }, []);
-  return state;
-}
-
-/**
- * Returns the stored messages followed by the live ones that are not among them. The watch begins before the search,
- * so no message falls between the two, but some are in both. Live messages have no offset, so the overlap is the longest
- * end of the stored messages that the live ones repeat at about the time of the search.
- */
-function join({ messages: stored, joinedAt = Infinity }, live) {
-  const same = (a, b) => a.payload === b.payload;
-  const mayRepeat = live.findLastIndex((message) => message.timestamp <= joinedAt + watchDelay) + 1;
-  const repeatsEnd = (end) => {
-    const length = Math.min(end, stored.length, 50);
-    return Array.from({ length }, (_, i) => i + 1).every((back) => same(live[end - back], stored.at(-back)));
-  };
-
-  // The watch leaves out messages of a burst, so the last stored one alone may have to do.
-  const ends = Array.from({ length: stored.length ? mayRepeat : 0 }, (_, i) => mayRepeat - i);
-  const overlap = ends.find(repeatsEnd) ?? ends.find((end) => same(live[end - 1], stored.at(-1))) ?? 0;
-  return stored.concat(live.slice(overlap));
-}
-
-/**
- * Returns a function that adds to a Sparkplug message the last birth message before it, which has the names and types
- * of its metrics. The search for those waits for the history, which says how far back they are needed.
- */
-function useBirths(vhost, topic, history) {
-  const birthTopic = birthTopicOf(topic);
-  const { live } = useLive(vhost, birthTopic);
-  const [stored, setStored] = useState([]);
-  useEffect(() => {
-    if (!birthTopic || !history.done) return;
-
-    const abort = new AbortController();
-    const oldest = history.messages[0]?.timestamp ?? Infinity;
-    readBackTo(vhost, birthTopic, oldest, abort.signal, setStored).catch(() => {}); // the types are then shown as unknown
-    return () => abort.abort();
-  }, [history.done]);
-
-  return useMemo(() => {
-    const before = (births, message) => births.findLast((birth) => birth.timestamp <= message.timestamp);
-
-    // Only stored messages have an offset. Their times come from the broker's clock, and the others from the browser's.
-    const birthOf = (message) =>
-      message.offset === undefined ? (before(live, message) ?? stored.at(-1)) : before(stored, message);
-    return (message) => ({ ...message, birth: birthOf(message) });
-  }, [stored, live]);
-}
 
 /** Returns a map from messages to their results of decode, which fills in the background, newest first. */
 function useDigests(messages, withBirth) {
@@ -140,12 +52,12 @@ function useDigests(messages, withBirth) {
 }
 
 /** Returns the points of the chart. Their times ascend, although live ones come from the browser's clock. */
-function pointsOf(messages, digests) {
+function pointsOf(messages, digests, filledGaps = 0) {
   let timestamp = 0;
   return messages.flatMap((message) => {
     const numbers = digests.get(message)?.numbers;
     timestamp = Math.max(timestamp, message.timestamp);
-    return numbers?.length ? [{ timestamp, numbers }] : [];
+    return numbers?.length ? [{ timestamp, numbers, afterGap: message.gap > filledGaps }] : [];
   });
 }
 
@@ -185,38 +97,60 @@ function Activity({ newest, points, range, children }) {
     ${points.length > 0 && html`<${Numbers} points=${points} range=${range} now=${now} />`}`;
 }
 
-function publishTo(vhost, topic, last) {
+/** Resolves to a warning for each of the first subscribers that may not read a topic. */
+async function deniedSubscribers(vhost, topic) {
+  const { subscriptions } = await request("GET", withQuery(path`route-test/${vhost}`, { mqtt_topic: topic }));
+  const denied = subscriptions.filter((s) => s.denied).slice(0, maxDenials);
+  return denied.map((s) => `${s.client_id} subscribes to ${s.filter}, but has not got it. ${describeDenial(s)}`);
+}
+
+/** last is the message whose payload the form proposes. Only a whole text is proposed. */
+function publishTo(vhost, topic, last, hasRetained) {
+  const isText = last?.payload_encoding === "string";
   openForm({
     title: `Publish to ${topic}`,
+    tenant: vhost,
     action: "Publish",
     fields: [
       {
         name: "payload",
         label: "Payload",
         type: "textarea",
-        value: last?.payload_encoding === "string" ? last.payload : "",
+        value: isText && !last.truncated ? last.payload : "",
+        help:
+          last?.truncated &&
+          `The last value has ${bytes(last.payload_bytes)}. Only its start is loaded, so it is not filled in.`,
       },
       { name: "qos", label: "QoS", options: { 0: "0", 1: "1", 2: "2" }, value: "1" },
-      { name: "retain", label: "Retain", type: "checkbox", value: false },
+      {
+        name: "retain",
+        label: "Retain",
+        type: "checkbox",
+        value: false,
+        help: hasRetained && "Without this, new subscribers go on getting the present retained value.",
+      },
     ],
     async submit({ payload, qos, retain }) {
       const url = withQuery(path`publish/${vhost}`, { mqtt_topic: topic, qos, retain });
       const { routed } = await request("POST", url, { body: payload, headers: { "Content-Type": "" } });
-      return routed
+      const warnings = await deniedSubscribers(vhost, topic).catch(() => []);
+      const text = routed
         ? "Published the message."
         : "No subscription or binding matches the topic, so nobody got the message.";
+      return { text, warnings };
     },
   });
 }
 
-function clearRetained(vhost, topic) {
-  confirm({
-    title: `Clear the retained value of ${topic}?`,
-    text: "Current subscribers get an empty message.",
-    action: "Clear",
-    done: "Cleared the retained value.",
-    run: () => request("DELETE", path`mqtt/retained/${vhost}/${topic}`),
-  });
+/** Says which live messages are missing, unless the history has supplied them. */
+function Gaps({ burst, outage, filledGaps = 0 }) {
+  const clock = (ms) => dateTime(ms).slice(11, 19);
+  const notes = [
+    outage?.gap > filledGaps &&
+      `Messages from ${clock(outage.from)} to ${clock(outage.to)} are missing here, because the page had no connection.`,
+    burst?.gap > filledGaps && `${plural(burst.skipped, "message")} came too fast to be shown live.`,
+  ].filter(Boolean);
+  return notes.length > 0 && html`<${Alert} tone="warning">${notes.join(" ")}<//>`;
 }
 
 /** Says which log the history comes from and how far back that goes, or why there is none. */
@@ -228,7 +162,7 @@ function Source({ vhost, topic, logs, log, searching, onChange }) {
         ${logs.length ? `You may not read ${logs[0].name}, which stores this topic.` : "No queue or Kafka topic stores this topic."}
         ${" "}Only new messages are shown.
       </p>
-      ${!logs.length && html`<${AllowedToCreate}><${Button} icon="plus" onClick=${() => storeTopic(vhost, topic)}>Keep history<//><//>`}`;
+      ${!logs.length && html`<${Allowed} vhost=${vhost} configure=${{ vhost: "" }}><${Button} icon="plus" onClick=${() => storeTopic(vhost, topic)}>Keep history<//><//>`}`;
   }
 
   const reach =
@@ -248,14 +182,14 @@ function Source({ vhost, topic, logs, log, searching, onChange }) {
     }`;
 }
 
-function Downloads({ source, range }) {
+function Downloads({ source, range, withBirth }) {
   const [running, setRunning] = useState(null); // its AbortController
   useEffect(() => () => running?.abort(), [running]);
 
   async function download(extension) {
     const abort = new AbortController();
     setRunning(abort);
-    await downloadHistory(source, range, extension, abort.signal).catch(
+    await downloadHistory(source, range, extension, withBirth, abort.signal).catch(
       (error) => abort.signal.aborted || notify(`The download failed. ${error.message}`),
     );
     setRunning(null);
@@ -296,9 +230,9 @@ function Values({ messages, digests, onSelect }) {
     <//>`;
 }
 
-/** last is the tree's value of the topic, which is shown until there is a whole one. */
-export function TopicLeaf({ vhost, topic, last, onClose }) {
-  const { live, started, error } = useLive(vhost, topic);
+/** last is the tree's value of the topic, which is shown until there is a whole one, and birth that of its birth topic. */
+export function TopicLeaf({ vhost, topic, last, birth, onClose }) {
+  const { live, started, error, failedAt, gaps, burst, outage } = useLive(vhost, topic);
   const retained = useRetained(vhost, topic, live.at(-1));
   const [selected, setSelected] = useState(null);
   const element = useRef();
@@ -315,7 +249,7 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
   const rangeName = Object.hasOwn(ranges, query.range) ? query.range : defaultRange;
   const range = ranges[rangeName];
   const source = started && log ? { vhost, log: log.name, topic } : null;
-  const history = useHistory(source, range);
+  const history = useHistory(source, range, gaps);
   useEffect(() => {
     // The last messages of a silent device may be older than the range.
     const isEmpty = history.done && !history.error && !history.limited && !history.messages.length;
@@ -323,10 +257,10 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
     if (isEmpty && longer && log?.oldest_record_age_ms > range) setDefaultRange(longer);
   }, [history]);
 
-  const withBirth = useBirths(vhost, topic, history);
+  const withBirth = useBirths(vhost, topic, history, birth);
   const messages = useMemo(() => join(history, live), [history, live]);
   const [digests, version] = useDigests(messages, withBirth);
-  const points = useMemo(() => pointsOf(messages, digests), [messages, digests, version]);
+  const points = useMemo(() => pointsOf(messages, digests, history.filledGaps), [messages, digests, version]);
 
   const stored = messages.at(-1);
   const kept = retained && !(stored?.timestamp > retained.timestamp) ? retained : stored;
@@ -334,28 +268,40 @@ export function TopicLeaf({ vhost, topic, last, onClose }) {
   const current = selected ?? newest;
   const historyPending = log ? !history.done : !logs && !logsError;
   const searching = historyPending && !current && !error; // it is too early to say that the topic has no value
-  // On amq.topic, the dots and stars of a key without a slash would stand for another topic.
-  const canPublish = topic.includes("/") || !/[.*]/.test(topic);
+  const isRetained =
+    Boolean(retained) && current?.payload === retained.payload && current.payload_bytes === retained.payload_bytes;
   const actions = html`
-    ${retained && html`<${Button} icon="eraser" onClick=${() => clearRetained(vhost, topic)}>Clear retained<//>`}
-    ${canPublish && html`<${Button} icon="send" onClick=${() => publishTo(vhost, topic, current)}>Publish<//>`}
+    <${Allowed} vhost=${vhost} write=${{ mqtt: topic }}>
+      ${retained && html`<${Button} icon="eraser" onClick=${() => deleteRetained(vhost, topic, "Clear")}>Clear retained<//>`}
+      <${Button} icon="send" onClick=${() => publishTo(vhost, topic, current, Boolean(retained))}>Publish<//>
+    <//>
     <${Button} variant="quiet" onClick=${onClose}>Close<//>`;
 
   return html`
     <div class="stack topic-leaf" ref=${element} role="region" aria-label="Topic ${topic}">
-      <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} actions=${actions}>
-        ${error && html`<${Alert}>${error.message}<//>`}
+      <${Card} title=${topic} actions=${actions}>
+        ${error && !(isOutage(error) && failedAt) && html`<${Alert}>${error.message}<//>`}
+        <${Gaps} burst=${burst} outage=${outage} filledGaps=${history.filledGaps} />
         <${Activity} newest=${newest} points=${points} range=${range}>
           <${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />
         <//>
       <//>
-      <${Card} title="Value" note=${current && `At ${dateTime(current.timestamp)}`} actions=${selected && html`<${Button} icon="play" onClick=${() => setSelected(null)}>Show the latest<//>`}>
+      <${Card} title=${html`Value ${isRetained && html`<${Badge}>retained<//>`}`} note=${current && `At ${dateTime(current.timestamp)}`} actions=${selected && html`<${Button} icon="play" onClick=${() => setSelected(null)}>Show the latest<//>`}>
         ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title=${searching ? "Searching for the last value" : "No value yet"} />`}
+        ${current && birthTopicOf(topic) && html`<${BirthNote} vhost=${vhost} topic=${topic} birth=${withBirth(current).birth} />`}
       <//>
+      ${
+        retained &&
+        !isRetained &&
+        html`
+        <${Card} title="Retained value" note="From ${dateTime(retained.timestamp)}. A new subscriber gets this one.">
+          <div class="value"><${Payload} message=${withBirth(retained)} /></div>
+        <//>`
+      }
       <${Card} title="History">
         ${logs && html`<div class="history-source"><${Source} vhost=${vhost} topic=${topic} logs=${logs} log=${log} searching=${searching} onChange=${setLogName} /></div>`}
         ${(history.error ?? logsError) && html`<${Alert}>The history cannot be read. ${(history.error ?? logsError).message}<//>`}
-        ${source && html`<div class="card-footer"><${Progress} history=${history} /><div class="actions"><${Downloads} source=${source} range=${range} /></div></div>`}
+        ${source && html`<div class="card-footer"><${Progress} history=${history} /><div class="actions"><${Downloads} source=${source} range=${range} withBirth=${withBirth} /></div></div>`}
       <//>
       <${Values} messages=${messages} digests=${digests} onSelect=${setSelected} />
     </div>`;

@@ -18,9 +18,9 @@ function isTimestamp(name, value, now) {
 function Field({ name, points, seconds, end }) {
   const own = useMemo(
     () =>
-      points.flatMap(({ timestamp, numbers }) => {
+      points.flatMap(({ timestamp, numbers, afterGap }) => {
         const [, value, state] = numbers.find(([other]) => other === name) ?? [];
-        return value === undefined ? [] : [{ timestamp, value, state }];
+        return value === undefined ? [] : [{ timestamp, value, state, afterGap }];
       }),
     [points],
   );

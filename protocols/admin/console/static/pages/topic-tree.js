@@ -1,225 +1,205 @@
 // A live tree of MQTT topics. It is a subscription with the user's permissions while the page is visible.
-import { useEffect, useState } from "../lib/preact-hooks.js";
-import { path, request, withQuery } from "../api.js";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
+import { path, request } from "../api.js";
 import {
   Alert,
   Badge,
   Button,
   Card,
+  Cut,
   Empty,
   Icon,
   Loading,
   Muted,
   Page,
-  Scroller,
   Search,
+  TenantChoice,
   html,
 } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { compareNames, count, duration, plural, rate } from "../format.js";
+import { count, dateTime, duration, plural, rate } from "../format.js";
+import { isOutage } from "../freshness.js";
+import { birthTopicOf } from "../payload/decoding.js";
 import { preview } from "../payload/viewer.js";
-import { defaultVhost, navigate, route, setQuery } from "../state.js";
+import { useAllowed } from "../permissions.js";
+import { navigate, route, setQuery, usePageTenant } from "../state.js";
 import { TopicKey } from "./topic-key.js";
 import { TopicLeaf } from "./topic-leaf.js";
+import { useRetainedValues, useTree } from "./topic-model.js";
+import { checkTopicKey, logNameOf, parseSearch } from "./topic-names.js";
 
-const maxNodes = 10000; // levels that the page keeps
-const maxRows = 500;
-const maxChildren = 100; // rows below one level
-const maxRetained = 500;
-const rateSeconds = 5; // time constant of the average
-const retryDelay = 3000;
-
-/** A level of the tree. messages, topics and rate include the levels below it. */
-const newNode = (level, topic) => ({ level, topic, children: new Map(), last: null, topics: 0, messages: 0, rate: 0 });
-
-const newTree = () => ({ root: newNode("", null), nodes: 0, omitted: 0 });
-
-/** Returns the nodes from the root to a topic, or null if the tree is full. */
-function pathTo(tree, topic) {
-  const levels = topic.split("/");
-  const nodes = [tree.root];
-  for (const [i, level] of levels.entries()) {
-    const { children } = nodes.at(-1);
-    if (!children.has(level)) {
-      if (tree.nodes + levels.length - i > maxNodes) return null;
-      tree.nodes++;
-      children.set(level, newNode(level, levels.slice(0, i + 1).join("/")));
-    }
-    nodes.push(children.get(level));
-  }
-  return nodes;
-}
-
-function record(tree, message, messages) {
-  const nodes = message.topic.length <= 512 && pathTo(tree, message.topic);
-  if (!nodes) {
-    tree.omitted += messages;
-    return;
-  }
-  const isNew = !nodes.at(-1).last;
-  nodes.at(-1).last = message;
-  for (const node of nodes) {
-    node.topics += isNew ? 1 : 0;
-    node.messages += messages;
-    node.rate += messages / rateSeconds;
-  }
-}
-
-function decay(node, factor) {
-  node.rate = node.rate < 0.01 ? 0 : node.rate * factor;
-  node.children.forEach((child) => decay(child, factor));
-}
-
-const whenVisible = (signal) =>
-  new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true, signal }));
-
-/** Fills a tree until signal is aborted, and calls changed after each second. */
-async function watch(tree, vhost, filter, signal, changed) {
-  const retained = await request(
-    "GET",
-    withQuery(path`mqtt/retained/${vhost}`, { filter, count: maxRetained, truncate: 250 }),
-    { signal },
-  ).catch(() => null);
-  retained?.messages.forEach((message) => record(tree, { ...message, retained: true }, 0));
-
-  function onLine({ interval_ms, topics, omitted }) {
-    decay(tree.root, Math.max(1 - interval_ms / 1000 / rateSeconds, 0));
-    topics.forEach((message) => record(tree, { ...message, timestamp: Date.now() }, message.messages));
-    tree.omitted += omitted;
-    changed({ tree });
-  }
-  while (!signal.aborted) {
-    if (document.hidden) await whenVisible(signal);
-    try {
-      await request("GET", withQuery(path`mqtt/topics/${vhost}`, { filter, seconds: 45 }), { signal, onLine });
-    } catch (error) {
-      changed({ tree, error });
-      if (error.status === 400 || error.status === 401) return;
-      await new Promise((resolve) => setTimeout(resolve, retryDelay));
-    }
-  }
-}
-
-function useTree(vhost, filter) {
-  const [state, setState] = useState({});
-  useEffect(() => {
-    const abort = new AbortController();
-    setState({});
-    watch(newTree(), vhost, filter, abort.signal, (next) => abort.signal.aborted || setState(next));
-    return () => abort.abort();
-  }, [vhost, filter]);
-  return state;
-}
+// Only the rows in sight are drawn, and some before and after them.
+const rowHeight = 40; // pixels, as in console.css
+const spareRows = 10;
 
 function bindBranch(vhost, node) {
   openForm({
     title: `Store ${node.topic}`,
+    tenant: vhost,
     text: "Later messages on these topics are stored in a queue or Kafka topic, which is created if it is missing.",
     action: "Bind",
     fields: [
       {
         name: "filter",
         label: "Topic filter",
-        value: node.children.size ? `${node.topic}/#` : node.topic,
+        value: node.children ? `${node.topic}/#` : node.topic,
         required: true,
         help: ({ filter }) => html`<${TopicKey} value=${filter} />`,
       },
       { name: "kind", label: "Store in", options: { topics: "Kafka topic", queues: "Queue" } },
-      { name: "name", label: "Name", value: node.topic.replace(/[^\w.-]+/g, "."), required: true },
+      { name: "name", label: "Name", type: "name", value: logNameOf(node.topic), required: true },
     ],
     async submit({ filter, kind, name }) {
+      await checkTopicKey(filter);
       const url = kind + path`/${vhost}/${name}`;
       const missing = await request("GET", url).then(
         () => false,
         (error) => error.status === 404,
       );
-      if (missing) await request("PUT", url, { body: kind === "queues" ? { durable: true } : {} });
-      await request("POST", path`bindings/${vhost}/e/amq.topic/q/${name}`, { body: { routing_key: filter } });
+      const body = kind === "queues" ? { durable: true } : {};
+      if (missing) await request("PUT", url, { body, headers: { "If-None-Match": "*" } });
+
+      try {
+        await request("POST", path`bindings/${vhost}/e/amq.topic/q/${name}`, { body: { routing_key: filter } });
+      } catch (error) {
+        if (missing) await request("DELETE", `${url}?max_discard=0`).catch(() => {});
+        throw error;
+      }
       navigate(kind, vhost, name);
       return `Bound ${filter} to ${name}.`;
     },
   });
 }
 
-/** Lists the visible rows. A row without a node stands for hidden siblings. */
-function flatten(node, depth, isOpen, rows) {
-  const children = [...node.children.values()].sort((a, b) => compareNames(a.level, b.level));
-  let shown = 0;
-  for (; shown < Math.min(children.length, maxChildren) && rows.length < maxRows; shown++) {
-    const child = children[shown];
-    const open = isOpen(child, depth);
-    rows.push({ node: child, depth, open });
-    if (open) flatten(child, depth + 1, isOpen, rows);
-  }
-  if (shown < children.length) rows.push({ depth, hidden: children.length - shown });
-  return rows;
-}
-
-/** Returns the node of a topic, or undefined. */
-const find = (tree, topic) => topic.split("/").reduce((node, level) => node?.children.get(level), tree?.root);
-
-function Row({ vhost, row: { node, depth, open, hidden }, onToggle }) {
-  const indent = { paddingLeft: `${1 + Math.min(depth, 12) * 0.9}rem` };
-  if (!node)
-    return html`<tr><td colspan="6" style=${indent}><${Muted}>${plural(hidden, "more level")}; narrow the filter to see them<//></td></tr>`;
-  const name = node.level ? html`<span class="name clipped">${node.level}</span>` : html`<${Muted}>(empty)<//>`;
+function Row({ node, index, open, onToggle, onBind }) {
+  const name = node.name ? html`<span class="name clipped">${node.name}</span>` : html`<${Muted}>(empty)<//>`;
   const select = () => setQuery({ topic: node.topic });
   return html`
-    <tr aria-current=${route.get().query.topic === node.topic ? "true" : null}>
-      <td style=${indent}><div class="tree-level" title=${node.topic}>
+    <tr aria-rowindex=${index + 2} aria-current=${route.get().query.topic === node.topic ? "true" : null}>
+      <td style=${{ "--depth": String(Math.min(node.depth, 12)) }}><div class="tree-level" title=${node.topic}>
         ${
-          node.children.size
+          node.children
             ? html`<button type="button" aria-expanded=${open} onClick=${() => onToggle(node.topic, !open)}><${Icon} name=${open ? "chevron-down" : "chevron-right"} />${name}</button>
             <${Muted}> ${plural(node.topics, "topic")}<//>
-            ${node.last && html` <${Button} variant="quiet" icon="search" label="Open ${node.topic}" onClick=${select} />`}`
+            ${node.isTopic && html` <${Button} variant="quiet" icon="search" label="Open ${node.topic}" onClick=${select} />`}`
             : html`<button type="button" class="leaf" aria-label="Open ${node.topic}" onClick=${select}>${name}</button>`
         }
       </div></td>
       <td class="clipped preview">${node.last?.retained && html`<${Badge}>retained<//> `}${node.last && preview(node.last)}</td>
-      <td class="text-end">${node.last?.timestamp > 0 && duration(Date.now() - node.last.timestamp)}</td>
-      <td class="text-end wide">${rate(node.rate)}</td>
+      <td class="text-end age">${node.last?.timestamp > 0 && duration(Date.now() - node.last.timestamp)}</td>
+      <td class="text-end wide">${rate(node.rate(Date.now()))}</td>
       <td class="text-end wide">${count(node.messages)}</td>
-      <td class="text-end"><${Button} variant="quiet" icon="git-fork" label="Bind ${node.topic}" onClick=${() => bindBranch(vhost, node)}><span class="wide">Bind</span><//></td>
+      ${onBind && html`<td class="text-end"><${Button} variant="quiet" icon="git-fork" label="Bind ${node.topic}" onClick=${() => onBind(node)}><span class="wide">Bind</span><//></td>`}
     </tr>`;
 }
 
-function Tree({ vhost, tree }) {
-  const [toggled, setToggled] = useState(new Map());
-  const rows = flatten(tree.root, 0, (node, depth) => toggled.get(node.topic) ?? depth < 2, []);
-  if (!rows.length)
-    return html`<${Empty} icon="radio-tower" title="Waiting for messages">Topics appear when a client publishes to them.<//>`;
-  const onToggle = (topic, open) => setToggled(new Map(toggled).set(topic, open));
+function Rows({ vhost, rows, isOpen, onToggle, isListed }) {
+  const scroller = useRef();
+  const [top, setTop] = useState(0); // the first row in sight
+  const inSight = Math.ceil(innerHeight / rowHeight);
+  const first = Math.max(Math.min(top, rows.length - inSight) - spareRows, 0);
+  const shown = rows.slice(first, first + inSight + 2 * spareRows);
+  useRetainedValues(vhost, shown);
+
+  // After a reload, the selected topic is in sight again.
+  useLayoutEffect(() => {
+    const selected = rows.findIndex((node) => node.topic === route.get().query.topic);
+    const isBelow = (selected + 2) * rowHeight > scroller.current.clientHeight;
+    if (isListed && isBelow && scroller.current.scrollTop === 0)
+      scroller.current.scrollTop = (selected - 3) * rowHeight;
+  }, [isListed]);
+
+  const mayBind = useAllowed({ vhost, configure: { vhost: "" }, write: { vhost: "" } });
+  const onBind = mayBind && ((node) => bindBranch(vhost, node));
+  const space = {
+    paddingTop: `${first * rowHeight}px`,
+    paddingBottom: `${(rows.length - first - shown.length) * rowHeight}px`,
+  };
   return html`
-    <${Scroller}>
-      <table class="table table-hover tree">
-        <thead>
-          <tr><th>Topic</th><th>Last value</th><th class="text-end">Age</th><th class="text-end wide">Rate</th><th class="text-end wide">Messages</th><th><span class="visually-hidden">Actions</span></th></tr>
-        </thead>
-        <tbody>${rows.map((row) => html`<${Row} key=${row.node?.topic} vhost=${vhost} row=${row} onToggle=${onToggle} />`)}</tbody>
-      </table>
-    <//>
-    ${tree.omitted > 0 && html`<div class="card-footer">${plural(tree.omitted, "message")} not shown, because there are too many topics. Narrow the filter.</div>`}`;
+    <div class="tree-scroller" ref=${scroller} tabindex="0" role="group" aria-label="Topics"
+      onScroll=${(event) => setTop(Math.floor(event.target.scrollTop / rowHeight))}>
+      <div style=${space}>
+        <table class="table table-hover tree" aria-rowcount=${rows.length + 1}>
+          <thead>
+            <tr aria-rowindex="1">
+              <th>Topic</th><th>Last value</th><th class="text-end age">Age</th><th class="text-end wide">Rate</th><th class="text-end wide">Messages</th>
+              ${mayBind && html`<th class="bind"><span class="visually-hidden">Actions</span></th>`}
+            </tr>
+          </thead>
+          <tbody>
+            ${shown.map((node, i) => html`<${Row} key=${node.topic} node=${node} index=${first + i} open=${isOpen(node)} onToggle=${onToggle} onBind=${onBind} />`)}
+          </tbody>
+        </table>
+      </div>
+    </div>`;
 }
 
-const isTopic = (filter) => Boolean(filter) && !/[+#]/.test(filter);
+/** Says what the tree lacks. */
+function Omissions({ tree }) {
+  const clock = (ms) => dateTime(ms).slice(11, 19);
+  const notes = [
+    !tree.isListed && `Loading the retained topics, ${count(tree.root.topics)} so far…`,
+    tree.listError && `Retained topics are missing. ${tree.listError.message}`,
+    tree.isCut && "Some retained topics are not shown, because there are too many or their names are too long.",
+    tree.omitted > 0 && `${plural(tree.omitted, "message")} not shown, because there were too many topics.`,
+    (tree.isCut || tree.omitted > 0) && "Type a part of a name, and the broker looks for it among all topics.",
+    tree.pause &&
+      `Messages from ${clock(tree.pause.from)} to ${clock(tree.pause.to)} were not seen, unless they are retained.`,
+  ].filter(Boolean);
+  return notes.length > 0 && html`<${Cut}>${notes.join(" ")}<//>`;
+}
+
+function Explorer({ vhost }) {
+  const { search = "", topic: selected } = route.use().query;
+  const parsed = useMemo(() => parseSearch(search), [search]);
+  const tree = useTree(vhost, parsed);
+  const [toggled, setToggled] = useState(new Map());
+  useEffect(() => setToggled(new Map()), [search]); // a closed level would hide the matches
+  const isOpen = (node) => toggled.get(node.topic) ?? (Boolean(search) || node.depth < 2);
+  const onToggle = (topic, open) => setToggled(new Map(toggled).set(topic, open));
+  const rows = useMemo(() => tree.rows(parsed.pattern, isOpen), [tree, tree.nodes, parsed, toggled]);
+
+  // A silent device has no row to select, so its topic is opened by typing all of it.
+  const typed = search.trim() && !/[+#*]/.test(search) ? search : null;
+  const hasNoMatch = !rows.length && (tree.isListed || Boolean(tree.error));
+  const topic = selected ?? (typed && (hasNoMatch || tree.find(typed)?.isTopic) ? typed : null);
+  const onSearch = (text) => setQuery({ search: text, topic: text && !/[+#]/.test(text) ? null : selected });
+  const onClose = () => setQuery({ topic: null, search: topic === typed ? null : search });
+  const birthTopic = topic && birthTopicOf(topic);
+
+  const { error } = tree;
+  const isReported = isOutage(error) && tree.heardAt > 0; // by the shell
+  let content = !error && html`<${Loading} />`;
+  if (rows.length) {
+    content = html`<${Rows} key=${search} vhost=${vhost} rows=${rows} isOpen=${isOpen} onToggle=${onToggle} isListed=${tree.isListed} />`;
+  } else if (tree.isListed) {
+    const title = search ? "No topic matches yet" : "Waiting for messages";
+    content = html`<${Empty} icon="radio-tower" title=${title}>Topics appear when a client publishes to them.<//>`;
+  }
+  return html`
+    <div class="columns topic-columns ${selected ? "" : "typed"}">
+      <${Card}>
+        <div class="toolbar">
+          <${Search} label="Topic filter, or a part of a name" value=${search} onChange=${onSearch} />
+          ${typed?.includes("/") && !topic && html`<${Button} onClick=${() => setQuery({ topic: typed })}>Open as a topic<//>`}
+          <${TenantChoice} vhost=${vhost} />
+        </div>
+        ${error && !isReported && html`<${Alert}>${error.message}${error.status === 401 && " Enter a filter that you may subscribe to."}<//>`}
+        ${content}
+        ${tree.heardAt > 0 && html`<${Omissions} tree=${tree} />`}
+      <//>
+      ${
+        topic &&
+        html`<${TopicLeaf} key=${topic} vhost=${vhost} topic=${topic} last=${tree.find(topic)?.last}
+          birth=${birthTopic && tree.find(birthTopic)?.last} onClose=${onClose} />`
+      }
+    </div>`;
+}
 
 export function TopicTree() {
-  const vhost = defaultVhost();
-  const { search, topic: selected } = route.use().query;
-  const topic = selected ?? (isTopic(search) ? search : null); // a silent device has no row to select
-  const onSearch = (text) => setQuery({ search: text, topic: isTopic(text) ? null : selected });
-  const onClose = () => setQuery({ topic: null, search: isTopic(search) ? null : search });
-  const { tree, error } = useTree(vhost, search || "#");
+  const vhost = usePageTenant();
   return html`
     <${Page} title="Topic tree" description="The MQTT topics that you may read, with their last values. Select or type a topic to see its history.">
-      <div class="columns topic-columns ${selected ? "" : "typed"}"><${Card}>
-        <div class="toolbar">
-          <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${onSearch} />
-          <${Muted}>Tenant ${vhost}<//>
-        </div>
-        ${error && html`<${Alert}>${error.message}${error.status === 401 && " Enter a filter that you may subscribe to."}<//>`}
-        ${tree ? (!error || tree.nodes > 0) && html`<${Tree} vhost=${vhost} tree=${tree} />` : html`<${Loading} />`}
-      <//>
-      ${topic && html`<${TopicLeaf} key=${topic} vhost=${vhost} topic=${topic} last=${find(tree, topic)?.last} onClose=${onClose} />`}</div>
+      <${Explorer} key=${vhost} vhost=${vhost} />
     <//>`;
 }

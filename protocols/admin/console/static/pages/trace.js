@@ -4,7 +4,7 @@ import { path, request, withQuery } from "../api.js";
 import { Alert, Badge, Button, Card, Empty, Muted, Page, Protocol, Table, html } from "../components.js";
 import { count, dateTime, plural } from "../format.js";
 import { saveJSON } from "../json.js";
-import { route, selectedVhost } from "../state.js";
+import { route, selectedVhost, setQuery } from "../state.js";
 
 const kept = 5000;
 const shown = 300;
@@ -86,6 +86,7 @@ function Packets({ trace }) {
 
 export function Trace() {
   const { client, user, vhost } = route.use().query;
+  const tenant = vhost ?? selectedVhost.get();
   const [trace, start, stop] = useTrace();
   const [starting, setStarting] = useState(false);
   const running = starting || trace?.running;
@@ -93,13 +94,12 @@ export function Trace() {
     event.preventDefault();
     if (running) return;
     const form = Object.fromEntries(new FormData(event.target));
+    setQuery({ client: form.client_id, user: form.user });
     setStarting(true);
-    start({ ...form, seconds: Number(form.seconds), vhost: vhost ?? selectedVhost.get() }).finally(() =>
-      setStarting(false),
-    );
+    start({ ...form, seconds: Number(form.seconds), vhost: tenant }).finally(() => setStarting(false));
   }
   return html`
-    <${Page} title="Trace" description="The packets of one client or user, on all nodes. Credentials are never shown, and each trace is audited.">
+    <${Page} title="Trace" description="The packets of one client or user${tenant ? ` in tenant ${tenant}` : ""}, on all nodes. Credentials are never shown, and each trace is audited.">
       <${Card}>
         <form class="toolbar align-items-end" onSubmit=${onSubmit}>
           <label class="form-label mb-0">Client ID or connection name<input class="form-control" name="client_id" defaultValue=${client} /></label>

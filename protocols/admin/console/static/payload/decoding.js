@@ -1,10 +1,12 @@
 // How a payload is decoded, and the page's side of the worker that does it.
 //
-// A decoding is {gzip, format, type}: whether the payload is compressed, its format or "", and the name of a Protobuf
-// message. It comes from the user's choice, or else from the content type and the topic. The bytes are never examined
-// for it, because a wrong guess would show values that were never sent.
+// A decoding is {gzip, format, type, charset}: whether the payload is compressed, its format or "", the name of a
+// Protobuf message, and the character set of a text that is not UTF-8. It comes from the user's choice, or else from
+// the content type and the topic. The bytes are never examined for it,
+// because a wrong guess would show values that were never sent.
 import { payloadBytes } from "../format.js";
 import { createStore } from "../state.js";
+import { charsetOf } from "./text.js";
 
 export const formatNames = { cbor: "CBOR", msgpack: "MessagePack", sparkplug: "Sparkplug B", protobuf: "Protobuf" };
 
@@ -34,6 +36,7 @@ function statedDecoding(message) {
     gzip: /^(x-)?gzip$/i.test(stated("content_encoding").trim()) || /^application\/(x-)?gzip$/.test(mediaType),
     format: isSparkplug ? "sparkplug" : (formatsOfTypes.find(([pattern]) => pattern.test(mediaType))?.[1] ?? ""),
     type: stated("content_type").match(/;\s*(?:proto|messagetype)="?([\w.]+)/i)?.[1],
+    charset: charsetOf(stated("content_type")),
   };
 }
 

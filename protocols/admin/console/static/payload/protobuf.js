@@ -37,6 +37,18 @@ export function messageTypes(schema) {
   return names;
 }
 
+/** Returns the shortest decimal that is the same 32-bit float, such as 21.3 for 21.299999237060547. */
+export const shortestFloat = (value) =>
+  [6, 7, 8, 9].map((digits) => Number(value.toPrecision(digits))).find((short) => Math.fround(short) === value) ??
+  value;
+
+/** Returns the value of a number, bool or enum that is not sent, and undefined for other types. */
+function zeroOf(field) {
+  if (field.resolvedType instanceof protobuf.Enum) return field.resolvedType.valuesById[0] ?? 0;
+  if (field.type === "bool") return false;
+  return field.type in protobuf.types.packed ? 0 : undefined;
+}
+
 /** Returns a 64-bit integer of protobuf.js as a BigInt, and any other value as it is. */
 function exact(value) {
   if (typeof value?.low !== "number") return value;
@@ -51,16 +63,13 @@ function readValue(reader, typeName, resolved, depth) {
     return resolved.valuesById[number] ?? number;
   }
 
-  // The shortest decimal that is the same float, such as 21.3 instead of 21.299999237060547.
   const value = exact(reader[typeName]());
-  return typeName === "float"
-    ? ([6, 7, 8, 9].map((n) => Number(value.toPrecision(n))).find((v) => Math.fround(v) === value) ?? value)
-    : value;
+  return typeName === "float" ? shortestFloat(value) : value;
 }
 
 /** Reads an entry of a map, which is a message with the key in field 1 and the value in field 2. */
 function readEntry(field, data, depth) {
-  const entry = ["", null];
+  const entry = [String(zeroOf({ type: field.keyType }) ?? ""), zeroOf(field) ?? null];
   for (const reader = protobuf.Reader.create(data); reader.pos < reader.len; ) {
     const tag = reader.uint32();
     if (tag >>> 3 === 1) entry[0] = String(readValue(reader, field.keyType, null, depth));
@@ -102,10 +111,10 @@ function readMessage(type, data, depth) {
     }
   }
 
-  // Proto3 does not send a number that is zero, and a chart must not skip it.
+  // Proto3 does not send a zero or a false, and a chart must not skip it.
   for (const field of type.fieldsArray) {
-    const isNumber = field.type in protobuf.types.packed && field.type !== "bool" && !field.repeated && !field.map;
-    if (isNumber && !field.hasPresence && !message.has(field.name)) message.set(field.name, 0);
+    const isImplied = !field.repeated && !field.map && !field.hasPresence && !message.has(field.name);
+    if (isImplied && zeroOf(field) !== undefined) message.set(field.name, zeroOf(field));
   }
   return message;
 }

@@ -3,13 +3,19 @@ import { useEffect, useMemo, useState } from "../lib/preact-hooks.js";
 import { Alert, Choice, Muted, html } from "../components.js";
 import { bytes, hex, hexDump, jsonTokens, payloadBytes } from "../format.js";
 import { choices, choose, decode, decodingOf, formatNames, pickSchema, schema } from "./decoding.js";
+import { decodeText, unescapeUnicode } from "./text.js";
 
 // A small payload can expand to more than a page can draw.
 const maxShown = 256 * 1024;
 const maxHighlighted = 20000; // tokens
 
 export function preview(message) {
-  if (message.payload_encoding === "string") return message.payload.slice(0, 200);
+  const { charset, gzip } = decodingOf(message);
+  if (charset && !gzip) return decodeText(payloadBytes(message).subarray(0, 400), charset).slice(0, 200);
+  if (message.payload_encoding === "string") {
+    const start = message.payload.slice(0, 1200);
+    return (/^\s*[{["]/.test(start) ? unescapeUnicode(start) : start).slice(0, 200);
+  }
   return hex(payloadBytes(message).subarray(0, 48));
 }
 
@@ -84,12 +90,13 @@ function highlighted(tokens) {
 }
 
 /** Returns the views of a payload by name, and the name of the one that suits it. */
-function viewsOf(message, decoded) {
+function viewsOf(message, decoded, charset) {
   const data = decoded?.data?.subarray(0, maxShown) ?? payloadBytes(message);
-  const isText = decoded?.data ? textOf(data) !== null : message.payload_encoding === "string";
-  const text = () => new TextDecoder().decode(data);
+  const isUTF8 = decoded?.data ? textOf(data) !== null : message.payload_encoding === "string";
+  const isText = isUTF8 || Boolean(charset);
+  const text = () => decodeText(data, charset);
   const json = decoded?.json?.slice(0, maxShown) ?? (isText && text());
-  const tokens = json && jsonTokens(json);
+  const tokens = json && jsonTokens(unescapeUnicode(json));
 
   const views = {
     ...((tokens || decoded?.json) && { json: () => (tokens ? highlighted(tokens) : json) }),
@@ -114,7 +121,10 @@ export function Payload({ message }) {
   schema.use();
   const decoding = decodingOf(message);
   const decoded = useDecoded(message, decoding);
-  const { views, suited } = useMemo(() => viewsOf(message, decoded), [message.payload, decoded?.data]);
+  const { views, suited } = useMemo(
+    () => viewsOf(message, decoded, decoding.charset),
+    [message.payload, decoded?.data, decoding.charset],
+  );
   const [chosen, setView] = useState(null);
   const view = views[chosen] ? chosen : suited;
   const options = { ...(views.json && { json: decoded?.json ? "Decoded" : "JSON" }), text: "Text", hex: "Hex" };

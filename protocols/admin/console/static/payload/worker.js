@@ -1,7 +1,8 @@
 // Decodes payloads. This runs in a worker, which the page ends if a payload takes too long.
 import { CBORTag, decodeCBOR, decodeMessagePack } from "../lib/decoders.js";
-import { decodeProtobuf, messageTypes } from "./protobuf.js";
+import { decodeProtobuf, messageTypes, shortestFloat } from "./protobuf.js";
 import { decodeSparkplug, sparkplugValues } from "./sparkplug.js";
+import { decodeText } from "./text.js";
 
 const maxUncompressed = 8 << 20; // bytes
 const maxValues = 100000; // of one payload
@@ -23,14 +24,32 @@ async function gunzip(data) {
   }
 }
 
-/** Returns a decoded value with only the types of JSON. Bytes become hexadecimal text, and large integers decimal text. */
-function plain(value, budget = { left: maxValues }, depth = 0) {
+// The byte before a 32-bit float, in the formats whose decoders do not tell it from a 64-bit one.
+const floatMarkers = { cbor: 0xfa, msgpack: 0xca };
+
+/** Returns a set that has the 32-bit floats of a payload. */
+function floatsOf(data, marker) {
+  const floats = new Set();
+  const view = new DataView(data.buffer, data.byteOffset, data.length);
+  for (let at = data.indexOf(marker); at >= 0 && at + 4 < data.length; at = data.indexOf(marker, at + 1)) {
+    floats.add(view.getFloat32(at + 1));
+  }
+  return floats;
+}
+
+/**
+ * Returns a decoded value with only the types of JSON. Bytes become hexadecimal text, large integers decimal text, and
+ * the numbers among floats lose the digits that were never sent.
+ */
+function plain(value, floats, budget = { left: maxValues }, depth = 0) {
   if (--budget.left < 0 || depth > maxDepth) throw new Error("It has too many values, or they are nested too deeply.");
-  const inner = (item) => plain(item, budget, depth + 1);
+  const inner = (item) => plain(item, floats, budget, depth + 1);
   const name = (key) => (typeof key === "string" ? key : JSON.stringify(inner(key)));
 
   if (typeof value === "bigint") return Number.isSafeInteger(Number(value)) ? Number(value) : String(value);
-  if (typeof value === "number") return Number.isFinite(value) ? value : String(value);
+  if (typeof value === "number" && !Number.isFinite(value)) return String(value);
+  if (typeof value === "number")
+    return floats.has(value) && !Number.isSafeInteger(value) ? shortestFloat(value) : value;
   if (value === null || typeof value !== "object") return value ?? null;
   if (value instanceof Uint8Array) return "0x" + Array.from(value, (b) => b.toString(16).padStart(2, "0")).join("");
   if (value instanceof Date) return value.toJSON();
@@ -90,12 +109,13 @@ async function decodeOne({ data, birth, decoding }, { schema, brief }) {
 
     let value, json, text;
     if (decoding.format) {
-      value = plain(decoders[decoding.format](data, { schema, birth, type: decoding.type }));
+      const decoded = decoders[decoding.format](data, { schema, birth, type: decoding.type });
+      value = plain(decoded, floatsOf(data, floatMarkers[decoding.format]));
       json = JSON.stringify(value);
       if (decoding.format === "sparkplug") value = sparkplugValues(value);
       text = JSON.stringify(value);
     } else {
-      text = new TextDecoder().decode(data);
+      text = decodeText(data, decoding.charset);
       value = parseIfJSON(text);
     }
 
