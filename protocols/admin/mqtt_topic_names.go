@@ -15,9 +15,9 @@ import (
 
 // The bounds of one response of listRetainedTopics.
 const (
-	maxListedTopics     = 25_000
-	maxListedTopicBytes = 2 << 20
-	topicListTime       = 500 * time.Millisecond
+	maxRetainedNames     = 25_000
+	maxRetainedNameBytes = 2 << 20
+	topicListTime        = 500 * time.Millisecond
 )
 
 // maxNamedTopics limits api.ListRetainedRequest.Topics.
@@ -54,7 +54,7 @@ func listRetainedTopics(c *caller, req *api.ListRetainedTopicsRequest) (*api.Ret
 					page.Topics = append(page.Topics, topic)
 					bytes += len(topic)
 				}
-				if len(page.Topics) == maxListedTopics || bytes >= maxListedTopicBytes || time.Now().After(deadline) {
+				if len(page.Topics) == maxRetainedNames || bytes >= maxRetainedNameBytes || time.Now().After(deadline) {
 					page.After = topic
 				}
 				return page.After == ""
