@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/rules/duplicate"
@@ -41,6 +42,7 @@ type Config struct {
 	Topology   *topology.Service
 	Transient  *transient.Service
 	Replies    *directreply.Service
+	Retained   *retained.Service
 	Quotas     *quota.Service
 	Alarms     *alarm.Monitor
 	Discards   *kernel.Discards

@@ -33,9 +33,23 @@ func IsTooManyLevels(err error) bool {
 // checkLevels applies CheckLevels to a client's publish. A will or a retained message may have been stored under a higher
 // limit, so that will is still published, and that retained message can still be deleted.
 func (p *Publisher) checkLevels(pub *publication, name string, r *kernel.Record) error {
-	deletesRetained := pub.Retain && len(r.Value) == 0
-	if pub.Will || deletesRetained {
+	if pub.Will {
 		return nil
 	}
-	return p.s.CheckLevels(name)
+
+	tooDeep := p.s.CheckLevels(name)
+	deletesRetained := pub.Retain && len(r.Value) == 0
+	if tooDeep == nil || !deletesRetained {
+		return tooDeep
+	}
+
+	// The permission comes first, so that a refusal does not reveal which topics have a message.
+	if err := p.client.AllowMQTTPublish(name); err != nil {
+		return err
+	}
+	isStored, err := p.s.cfg.Retained.Has(p.tenant, name)
+	if err != nil || isStored {
+		return err
+	}
+	return tooDeep
 }

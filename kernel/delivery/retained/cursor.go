@@ -113,6 +113,21 @@ func (s *Service) Again(t *metacache.Tenant, name string, version uint64) (r ker
 	return m.GetRecord().Kernel(), m.GetRecord() != nil, unavailable(err)
 }
 
+// Has reports whether a topic has a retained message. Errors: CodeInvalidName, and those of Cursor.Next.
+func (s *Service) Has(t *metacache.Tenant, name string) (bool, error) {
+	if err := CheckTopic(name); err != nil {
+		return false, err
+	}
+
+	for cursor := s.Open(t, name); !cursor.done; {
+		list, _, err := cursor.Next(1, 1, func(int) bool { return true })
+		if err != nil || len(list) > 0 {
+			return len(list) > 0, err
+		}
+	}
+	return false, nil
+}
+
 // Count returns the number of a tenant's retained messages.
 func (s *Service) Count(ctx context.Context, t *metacache.Tenant) (int, error) {
 	count, err := s.home(t).Count(ctx, &retainedpb.CountRequest{Scope: []byte(Scope(t))})

@@ -33,4 +33,9 @@ func TestRetainedMessageAboveALoweredLevelLimitCanBeReadAndDeleted(t *testing.T)
 	if err := p.Retain(topic, ""); err != nil || stored() != "" {
 		t.Errorf("the deletion: got %v and the stored value %q, want neither", err, stored())
 	}
+	for _, absent := range []string{topic, topic + "/e", "$x/b/c/d"} {
+		if err := p.Retain(absent, ""); !publish.IsTooManyLevels(err) {
+			t.Errorf("a deletion of %s, which has no message: got %v, want too many levels", absent, err)
+		}
+	}
 }
