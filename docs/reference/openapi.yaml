@@ -2151,6 +2151,22 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/RetainedMessages'}}}
         default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: deleteMqttRetainedByVhost
+      tags: [MQTT]
+      summary: Delete the retained messages that match a filter
+      description: Needs the tag management. Refuses unknown input. Publishes an empty retained message to each matching topic that the user may read. It stops after the first failure, whose reason says how many messages were deleted.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - name: filter
+          in: query
+          description: An MQTT topic filter, which is required.
+          schema: {type: string}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/RetainedDeletion'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/mqtt/retained/{vhost}/{topic}:
     delete:
       operationId: deleteMqttRetainedByVhostByTopic
@@ -7396,6 +7412,7 @@ components:
         timestamp: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         topic: {type: string}
         truncated: {type: boolean}
+    RetainedDeletion: {type: object, properties: {deleted: {type: integer, format: int64}}}
     RetainedMessages:
       type: object
       properties:

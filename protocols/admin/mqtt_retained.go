@@ -92,7 +92,7 @@ func deleteRetained(c *caller, req *api.RetainedPath) (api.NoContent, error) {
 		result := make(publishResult, 1)
 		p := conn.Publisher(result)
 		defer p.Close()
-		if _, err := p.Retain(req.Topic, &kernel.Record{Key: []byte(req.Topic), Value: []byte{}}, 0); err != nil {
+		if _, err := p.Retain(req.Topic, emptyRetained(req.Topic), 0); err != nil {
 			return err
 		}
 		return result.wait(c)

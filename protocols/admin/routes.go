@@ -356,6 +356,7 @@ func addOperations(r *rest.Router[*caller]) {
 	handleRaw(r, api.WatchTopics, watchTopics)
 	rest.Handle(r, api.ListRetainedTopics, listRetainedTopics)
 	handleRaw(r, api.ListRetained, listRetained)
+	rest.HandleDiscard(r, api.DeleteMatchingRetained, previewDeleteMatchingRetained, deleteMatchingRetained)
 	rest.HandleDiscard(r, api.DeleteRetained, previewDeleteRetained, deleteRetained)
 
 	// Connections, channels and consumers.

@@ -236,6 +236,7 @@ func checkResponses(t *testing.T, at harness.Addresses, skip string) {
 	} {
 		c.call("DELETE", path, "")
 	}
+	c.call("DELETE", "mqtt/retained/{vhost}?filter=%23", "")
 }
 
 // A list of backups needs a bucket, a session a cookie, and a migration its source.

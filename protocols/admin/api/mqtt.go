@@ -54,6 +54,17 @@ var (
 		Audit:   AuditBrowse,
 	})
 
+	DeleteMatchingRetained = declare[RetainedFilter, *RetainedDeletion](sectionMQTT, Declaration{
+		Route:   "DELETE /api/mqtt/retained/{vhost}",
+		Summary: "Delete the retained messages that match a filter",
+		Description: "Publishes an empty retained message to each matching topic that the user may read. " +
+			"It stops after the first failure, whose reason says how many messages were deleted.",
+		Role:     RoleManagement,
+		Tenant:   OwnTenant,
+		Audit:    AuditChange,
+		Discards: true,
+	})
+
 	DeleteRetained = declare[RetainedPath, NoContent](sectionMQTT, Declaration{
 		Route:   "DELETE /api/mqtt/retained/{vhost}/{topic}",
 		Summary: "Delete a retained message",
@@ -119,6 +130,17 @@ type ListRetainedRequest struct {
 type RetainedPath struct {
 	TenantPath
 	Topic string `path:"topic"`
+}
+
+// RetainedFilter selects retained messages for deletion.
+type RetainedFilter struct {
+	TenantPath
+	Filter string `query:"filter"` // An MQTT topic filter, which is required.
+}
+
+// RetainedDeletion is the outcome of a deletion by filter.
+type RetainedDeletion struct {
+	Deleted int64 `json:"deleted"`
 }
 
 // RetainedMessages holds retained messages, by topic. Messages must be the last field; see rest.WriteMessages.

@@ -1,0 +1,135 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	publishing "github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
+)
+
+// retainedDeletionBatch is how many deletions of retained messages are in flight at once, and share commits.
+const retainedDeletionBatch = 1024
+
+// emptyRetained returns the message that deletes the retained message of a topic.
+func emptyRetained(topic string) *kernel.Record {
+	return &kernel.Record{Key: []byte(topic), Value: []byte{}}
+}
+
+// beginRetainedDeletion checks a request to delete by filter, and prepares for reading many messages.
+func (c *caller) beginRetainedDeletion(req *api.RetainedFilter) error {
+	if req.Filter == "" {
+		return rest.BadRequest("give the parameter filter; # matches all topics")
+	}
+	return cmp.Or(c.Reserve(messagesMemory), c.RemoveDeadlines())
+}
+
+func previewDeleteMatchingRetained(c *caller, req *api.RetainedFilter) (*api.DiscardPreview, error) {
+	if err := c.beginRetainedDeletion(req); err != nil {
+		return nil, err
+	}
+
+	p := newDiscardPreview()
+	p.addEffect("An empty retained message is published to each topic, and its subscribers receive it.")
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		return c.s.broker.Retained.Browse(c.ctx, conn.Client, req.Filter, "", func(string, *kernel.Record) bool {
+			p.Messages++
+			return true
+		})
+	})
+	return p.DiscardPreview, err
+}
+
+// deleteMatchingRetained is deleteRetained for each topic that listRetained would list. It stops when the client
+// disconnects.
+func deleteMatchingRetained(c *caller, req *api.RetainedFilter) (*api.RetainedDeletion, error) {
+	if err := c.beginRetainedDeletion(req); err != nil {
+		return nil, err
+	}
+
+	var d retainedDeletion
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		d.publisher = conn.Publisher(&d)
+		defer d.publisher.Close()
+
+		var failure error
+		err := c.s.broker.Retained.Browse(c.ctx, conn.Client, req.Filter, "", func(topic string, _ *kernel.Record) bool {
+			failure = d.add(c.ctx, topic)
+			return failure == nil
+		})
+		return cmp.Or(failure, err, d.settle(c.ctx))
+	})
+
+	c.Audit(fields{"filter": req.Filter, "deleted": d.deleted})
+	c.Header().Set(api.DiscardedHeader, strconv.FormatInt(d.deleted, 10))
+	if _, ok := errors.AsType[*kernel.Error](err); ok {
+		// The first error gives the response. The second keeps the details of a denial.
+		return nil, errors.Join(kernel.NewError(kernel.CodeOf(err), "%v; retained messages deleted: %d", err, d.deleted), err)
+	}
+	return &api.RetainedDeletion{Deleted: d.deleted}, err
+}
+
+// retainedDeletion deletes retained messages in batches, and counts the confirmed deletions.
+type retainedDeletion struct {
+	publisher *publishing.Publisher
+	topics    []string // of the current batch, by token
+
+	mu          sync.Mutex // guards the rest until the publisher is closed
+	deleted     int64
+	failure     error // the first one
+	failedToken uint64
+}
+
+// add begins the deletion of a topic's message. If that fills the batch, it waits for the outcomes.
+func (d *retainedDeletion) add(ctx context.Context, topic string) error {
+	if _, err := d.publisher.Retain(topic, emptyRetained(topic), uint64(len(d.topics))); err != nil {
+		return deletionError(topic, err)
+	}
+
+	d.topics = append(d.topics, topic)
+	if len(d.topics) < retainedDeletionBatch {
+		return nil
+	}
+	return d.settle(ctx)
+}
+
+// settle waits for the outcomes of the current batch, and returns the first failure.
+func (d *retainedDeletion) settle(ctx context.Context) error {
+	if err := d.publisher.Settle(ctx); err != nil {
+		return err
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.failure != nil {
+		return deletionError(d.topics[d.failedToken], d.failure)
+	}
+	d.topics = d.topics[:0]
+	return nil
+}
+
+func deletionError(topic string, err error) error {
+	return fmt.Errorf("failed to delete %q: %w", rest.Clip(topic, kernel.MaxName), err)
+}
+
+// Completed implements kernel.Completion.
+func (d *retainedDeletion) Completed(token uint64, res kernel.Result) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case res.Err == nil:
+		d.deleted++
+	case d.failure == nil:
+		d.failure, d.failedToken = res.Err, token
+	}
+}
+
+// Flush implements kernel.Completion.
+func (d *retainedDeletion) Flush() {}
