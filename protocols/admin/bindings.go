@@ -126,11 +126,12 @@ func compareArguments(a, b kernel.Argument) int {
 	return strings.Compare(fmt.Sprintf("%T %[1]v", a.Value), fmt.Sprintf("%T %[1]v", b.Value))
 }
 
-// allBindings returns the bindings of vhost, including those of the default exchange.
-func (c *caller) allBindings(vhost string) []bindingRow {
-	rows := c.defaultBindings(vhost)
-	for _, x := range c.s.status.Exchanges(vhost) {
-		rows = append(rows, c.bindingsFrom(vhost, x.Name)...)
+// appendBindings appends the bindings of vhost to rows, including those of the default exchange.
+func (c *caller) appendBindings(rows []bindingRow, vhost string) []bindingRow {
+	implicit, declared := c.defaultBindings(vhost), c.s.status.Bindings(vhost)
+	rows = append(slices.Grow(rows, len(implicit)+len(declared)), implicit...)
+	for _, b := range declared {
+		rows = append(rows, bindingRow{vhost, b})
 	}
 	return rows
 }
@@ -158,7 +159,7 @@ func defaultBinding(vhost, queue string) bindingRow {
 func listBindings(c *caller, req *api.TenantPath) (*rest.Rows[api.Binding], error) {
 	var rows []bindingRow
 	for _, vhost := range c.selectedVHosts(req.VHost) {
-		rows = append(rows, c.allBindings(vhost)...)
+		rows = c.appendBindings(rows, vhost)
 	}
 	return c.sortedBindings(rows), nil
 }

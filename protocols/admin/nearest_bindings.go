@@ -2,12 +2,12 @@ package admin
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	publishing "github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 const (
@@ -31,53 +31,66 @@ func (c *caller) nearestBindings(vhost string, p *publishing.Probe, x *publishin
 		exchange = last.Queue
 	}
 
-	rows := c.bindingsFrom(vhost, exchange)
+	ranking := keyRanking{key: kernel.KeyOfName(key[:min(len(key), maxComparedKey)])}
 	if exchange == kernel.ExchangeDefault {
-		rows = c.defaultBindings(vhost)
-	}
-
-	key = kernel.KeyOfName(key[:min(len(key), maxComparedKey)])
-	type candidate struct {
-		*kernel.Binding
-		distance int
-	}
-	candidates := make([]candidate, len(rows))
-	for i, b := range rows {
-		candidates[i] = candidate{b.Binding, keyDistance(b.Key, key)}
-	}
-	rest.SortRange(candidates, 0, maxNearestBindings, func(a, b candidate) int {
-		if a.distance != b.distance {
-			return a.distance - b.distance
+		for _, b := range c.defaultBindings(vhost) {
+			ranking.add(b.Binding)
 		}
-		return cmp.Or(strings.Compare(a.Key, b.Key), strings.Compare(a.Queue, b.Queue))
-	})
+	} else {
+		c.s.status.EachBindingFrom(vhost, exchange, ranking.add)
+	}
 
-	for _, b := range candidates[:min(len(candidates), maxNearestBindings)] {
+	for _, b := range ranking.best {
 		nearest = append(nearest, describeStep(*b.Binding, false))
 	}
 	return nearest
 }
 
+// keyRanking keeps the maxNearestBindings bindings whose keys are most similar to a routing key with dots.
+type keyRanking struct {
+	key  string
+	best []rankedBinding // the nearest first
+}
+
+type rankedBinding struct {
+	*kernel.Binding
+	distance int
+}
+
+func (r *keyRanking) add(b *kernel.Binding) {
+	next := rankedBinding{b, keyDistance(b.Key, r.key)}
+	at := len(r.best)
+	for at > 0 && next.precedes(r.best[at-1]) {
+		at--
+	}
+	if at < maxNearestBindings {
+		r.best = slices.Insert(r.best[:min(len(r.best), maxNearestBindings-1)], at, next)
+	}
+}
+
+func (b rankedBinding) precedes(other rankedBinding) bool {
+	if b.distance != other.distance {
+		return b.distance < other.distance
+	}
+	return cmp.Or(strings.Compare(b.Key, other.Key), strings.Compare(b.Queue, other.Queue)) < 0
+}
+
 // keyDistance returns the length of the part in which a binding key differs from a routing key with dots, after each
 // wildcard has taken the words at its place. For one typing error that is the edit distance, and it takes linear time.
 func keyDistance(bindingKey, key string) int {
-	a, b := fillWildcards(kernel.KeyOfName(bindingKey), key), key
-	for a != "" && b != "" && a[0] == b[0] {
+	var buffer [maxComparedKey]byte
+	a, b := fillWildcards(buffer[:0], kernel.KeyOfName(bindingKey), key), key
+	for len(a) > 0 && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}
-	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
+	for len(a) > 0 && b != "" && a[len(a)-1] == b[len(b)-1] {
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
 	return max(len(a), len(b))
 }
 
-// fillWildcards replaces each wildcard of a binding key with the words of a routing key at its place. Both have dots.
-func fillWildcards(bindingKey, key string) string {
-	if !strings.ContainsAny(bindingKey, "*+#") {
-		return bindingKey
-	}
-
-	filled := make([]byte, 0, maxComparedKey)
+// fillWildcards appends a binding key to filled, with the words of a routing key in place of its wildcards. Both have dots.
+func fillWildcards(filled []byte, bindingKey, key string) []byte {
 	hasWords := true
 	for level := range strings.SplitSeq(bindingKey, ".") {
 		word, later, hasMore := strings.Cut(key, ".")
@@ -90,5 +103,5 @@ func fillWildcards(bindingKey, key string) string {
 		filled = append(append(filled, level...), '.')
 		key, hasWords = later, hasMore
 	}
-	return string(filled[:len(filled)-1])
+	return filled[:len(filled)-1]
 }

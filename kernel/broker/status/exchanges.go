@@ -66,6 +66,19 @@ func (s *Service) EachBindingFrom(tenant, exchange string, fn func(*kernel.Bindi
 	}
 }
 
+// Bindings lists the bindings of a tenant, in no order. They belong to the routing table, and must not be changed.
+func (s *Service) Bindings(tenant string) []*kernel.Binding {
+	t, ok := s.cfg.View.Tenant(tenant)
+	if !ok {
+		return nil
+	}
+
+	table := t.Table()
+	list := make([]*kernel.Binding, 0, table.Bindings())
+	table.EachBinding(func(b *kernel.Binding) { list = append(list, b) })
+	return list
+}
+
 // BindingsOf lists the bindings to a queue, by exchange.
 func (s *Service) BindingsOf(tenant, queue string) []kernel.Binding {
 	if t, ok := s.cfg.View.Tenant(tenant); ok {

@@ -305,15 +305,30 @@ func (t *Table) bindingsOf(target string) []kernel.Binding {
 // BindingsFrom returns the bindings from an exchange.
 func (t *Table) BindingsFrom(exchange string) []kernel.Binding {
 	var list []kernel.Binding
-	t.EachBindingFrom(exchange, func(b *kernel.Binding) { list = append(list, *b) })
+	if e, ok := t.exchanges.Get(exchange); ok {
+		e.each(func(b *edge) { list = append(list, b.Binding) })
+	}
 	return list
 }
 
-// EachBindingFrom calls fn for the bindings from an exchange, without copying them. fn may keep a binding, and must not
-// change it.
+// EachBinding calls fn for all bindings, without copying them. fn may keep a binding, and must not change it.
+func (t *Table) EachBinding(fn func(*kernel.Binding)) {
+	t.targets.Each(func(b *edge) { fn(&b.Binding) })
+}
+
+// EachBindingFrom is EachBinding for the bindings from an exchange.
 func (t *Table) EachBindingFrom(exchange string, fn func(*kernel.Binding)) {
-	if e, ok := t.exchanges.Get(exchange); ok {
+	e, ok := t.exchanges.Get(exchange)
+	switch {
+	case !ok:
+	case e.count < t.bindings/4:
 		e.each(func(b *edge) { fn(&b.Binding) })
+	default: // an exchange's index has several nodes for each binding, so it is slower to walk than all bindings
+		t.EachBinding(func(b *kernel.Binding) {
+			if b.Exchange == exchange {
+				fn(b)
+			}
+		})
 	}
 }
 

@@ -128,7 +128,6 @@ func NameFilter(options api.ListOptions) (func(name string) bool, error) {
 	}, nil
 }
 
-// sort orders the rows by the parameter sort. "a.b" selects field b of object a.
 // applyOrder puts as many rows into the default order as the response depends on.
 func (l *Listing[Row, Item]) applyOrder(options api.ListOptions, p Pagination) {
 	if l.Order == nil {
@@ -145,6 +144,7 @@ func (l *Listing[Row, Item]) applyOrder(options api.ListOptions, p Pagination) {
 	SortRange(l.All, from, to, l.Order)
 }
 
+// sort orders the rows by the parameter sort. "a.b" selects field b of object a.
 func (l *Listing[Row, Item]) sort(options api.ListOptions) {
 	if column := options.Sort; column != "" {
 		if l.Load != nil {
