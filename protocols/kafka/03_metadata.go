@@ -122,27 +122,35 @@ func (c *conn) metadataTopics(req *kmsg.MetadataRequest) (list []foundTopic) {
 		return c.allTopics()
 	}
 
-	create := (req.Version < 4 || req.AllowAutoTopicCreation) && c.srv.auto.AutoCreateTopics
-	type key struct {
-		name string
-		id   kernel.TopicID
-	}
-
-	seen := make(map[key]bool, len(req.Topics))
 	for i := range req.Topics {
 		q := &req.Topics[i]
-		var found foundTopic
 		if byID(q.Topic, q.TopicID) {
-			found = c.findByID(q.TopicID)
+			list = append(list, c.findByID(q.TopicID))
 		} else {
-			found = c.findByName(*q.Topic, create)
-		}
-		if k := (key{value(found.name), found.id}); !seen[k] {
-			seen[k] = true
-			list = append(list, found)
+			list = append(list, c.findByName(*q.Topic, false))
 		}
 	}
+
+	list = mergeBy(list, func(t *foundTopic) topicKey { return topicKey{value(t.name), t.id} }, nil)
+	if (req.Version < 4 || req.AllowAutoTopicCreation) && c.srv.auto.AutoCreateTopics {
+		c.createMissing(list)
+	}
 	return list
+}
+
+// createMissing auto-creates the topics that were not found by their names, and replaces their entries.
+func (c *conn) createMissing(list []foundTopic) {
+	var missing []int
+	for i, t := range list {
+		if t.name != nil && t.code == kerr.UnknownTopicOrPartition.Code {
+			missing = append(missing, i)
+		}
+	}
+
+	name := func(i *int) string { return *list[*i].name }
+	for j, created := range mapItems(missing, name, func(i *int) foundTopic { return c.findByName(name(i), true) }) {
+		list[missing[j]] = created
+	}
 }
 
 // byID reports whether a request identifies a topic by ID. With an ID, some clients send a null name, and the Java

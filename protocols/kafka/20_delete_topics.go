@@ -26,14 +26,13 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 		}
 	}
 
-	for i := range topics {
-		q := &topics[i]
+	key := func(q *kmsg.DeleteTopicsRequestTopic) topicKey { return topicKey{value(q.Topic), q.TopicID} }
+	resp.Topics = mapItems(topics, key, func(q *kmsg.DeleteTopicsRequestTopic) kmsg.DeleteTopicsResponseTopic {
 		out := kmsg.NewDeleteTopicsResponseTopic()
 		out.Topic, out.TopicID = q.Topic, q.TopicID
 		if value(q.Topic) != "" && byID(q.Topic, q.TopicID) {
 			out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("a topic must be given by name or by ID, not both")
-			resp.Topics = append(resp.Topics, out)
-			continue
+			return out
 		}
 
 		t, code := c.findTopic(byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic), func(name string) int16 {
@@ -53,6 +52,6 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 			}
 		}
 		out.ErrorCode = forController(code)
-		resp.Topics = append(resp.Topics, out)
-	}
+		return out
+	})
 }

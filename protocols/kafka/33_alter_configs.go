@@ -26,19 +26,21 @@ func (c *conn) handleAlterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.Alte
 		named[configResource{q.ResourceType, q.ResourceName}]++
 	}
 
-	for _, q := range req.Resources {
+	type resource = kmsg.AlterConfigsRequestResource
+	key := func(q *resource) configResource { return configResource{q.ResourceType, q.ResourceName} }
+	resp.Resources = mapItems(req.Resources, key, func(q *resource) kmsg.AlterConfigsResponseResource {
 		a := alteration{ConfigUpdate: kernel.ConfigUpdate{Replace: true, ValidateOnly: req.ValidateOnly}}
 		for _, config := range q.Configs {
 			a.add(kernel.ConfigSet, config.Name, config.Value)
 		}
-		code, text := c.alterConfigs(configResource{q.ResourceType, q.ResourceName}, &a, named)
+		code, text := c.alterConfigs(key(q), &a, named)
 		out := kmsg.NewAlterConfigsResponseResource()
 		out.ResourceType = q.ResourceType
 		out.ResourceName = q.ResourceName
 		out.ErrorCode = code
 		out.ErrorMessage = optional(text)
-		resp.Resources = append(resp.Resources, out)
-	}
+		return out
+	})
 }
 
 // configResource identifies the object that a config request addresses.

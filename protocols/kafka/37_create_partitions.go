@@ -23,22 +23,18 @@ func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *k
 		named[req.Topics[i].Topic]++
 	}
 
-	for i := range req.Topics {
-		q := &req.Topics[i]
+	name := func(q *kmsg.CreatePartitionsRequestTopic) string { return q.Topic }
+	topics := mergeBy(req.Topics, name, nil) // a duplicate is reported once
+	resp.Topics = mapItems(topics, name, func(q *kmsg.CreatePartitionsRequestTopic) kmsg.CreatePartitionsResponseTopic {
 		out := kmsg.NewCreatePartitionsResponseTopic()
 		out.Topic = q.Topic
-
-		switch named[q.Topic] {
-		case 0:
-			continue // a duplicate that has been reported
-		case 1:
-			out.ErrorCode, out.ErrorMessage = c.createPartitions(q, req.ValidateOnly)
-		default:
+		if named[q.Topic] > 1 {
 			out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("duplicate topic name in the request")
-			named[q.Topic] = 0
+		} else {
+			out.ErrorCode, out.ErrorMessage = c.createPartitions(q, req.ValidateOnly)
 		}
-		resp.Topics = append(resp.Topics, out)
-	}
+		return out
+	})
 }
 
 // createPartitions grows one topic, or only validates the request.

@@ -14,11 +14,11 @@ import (
 // A name that is not a consumer group is looked up as a share group.
 
 func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
-	for _, name := range req.Groups {
+	resp.Groups = mapItems(req.Groups, itself, func(name *string) kmsg.DeleteGroupsResponseGroup {
 		out := kmsg.NewDeleteGroupsResponseGroup()
-		out.Group, out.ErrorCode = name, c.deleteGroup(name)
-		resp.Groups = append(resp.Groups, out)
-	}
+		out.Group, out.ErrorCode = *name, c.deleteGroup(*name)
+		return out
+	})
 }
 
 // deleteGroup deletes one group and returns the error code.

@@ -22,17 +22,19 @@ func (c *conn) handleIncrementalAlterConfigs(
 		named[configResource{q.ResourceType, q.ResourceName}]++
 	}
 
-	for _, q := range req.Resources {
+	type resource = kmsg.IncrementalAlterConfigsRequestResource
+	key := func(q *resource) configResource { return configResource{q.ResourceType, q.ResourceName} }
+	resp.Resources = mapItems(req.Resources, key, func(q *resource) kmsg.IncrementalAlterConfigsResponseResource {
 		a := alteration{ConfigUpdate: kernel.ConfigUpdate{ValidateOnly: req.ValidateOnly}}
 		for _, config := range q.Configs {
 			a.add(kernel.ConfigOp(config.Op), config.Name, config.Value)
 		}
-		code, text := c.alterConfigs(configResource{q.ResourceType, q.ResourceName}, &a, named)
+		code, text := c.alterConfigs(key(q), &a, named)
 		out := kmsg.NewIncrementalAlterConfigsResponseResource()
 		out.ResourceType = q.ResourceType
 		out.ResourceName = q.ResourceName
 		out.ErrorCode = code
 		out.ErrorMessage = optional(text)
-		resp.Resources = append(resp.Resources, out)
-	}
+		return out
+	})
 }
