@@ -520,6 +520,7 @@ func (s *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 
 	existed = make([]bool, len(filters))
 	req := &sessionpb.SubscribeRequest{Holder: s.holder}
+	var consumers []*consume.Consumer
 	for i, filter := range filters {
 		sub := s.subs.get(filter)
 		existed[i] = sub != nil
@@ -530,8 +531,9 @@ func (s *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 		s.filterBytes -= len(filter)
 		s.forgetOverlap(sub)
 		req.Subscriptions = append(req.Subscriptions, &sessionpb.Subscription{Filter: []byte(filter)})
-		s.drain(s.stopFeed(sub))
+		consumers = append(consumers, s.stopFeed(sub)...)
 	}
+	s.drain(consumers)
 
 	if len(req.Subscriptions) > 0 {
 		_, err = callManager(ctx, s, sessionpb.ManagerClient.Unsubscribe, req)
@@ -545,16 +547,17 @@ const maxDraining = 256
 
 // drain stops consumers and keeps them until the attachment ends.
 func (s *Session) drain(consumers []*consume.Consumer) {
-	for _, c := range consumers {
+	_ = forEach(consumers, func(_ int, c *consume.Consumer) error {
 		c.Drain()
-		s.draining = append(s.draining, c)
-		if len(s.draining) > maxDraining {
-			s.service.limitLog.Warn().Str("client", s.clientID).Int("limit", maxDraining).
-				Msg(
-					"too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
-			s.draining[0].Leave()
-			s.draining = slices.Delete(s.draining, 0, 1)
-		}
+		return nil
+	})
+
+	s.draining = append(s.draining, consumers...)
+	if excess := len(s.draining) - maxDraining; excess > 0 {
+		s.service.limitLog.Warn().Str("client", s.clientID).Int("limit", maxDraining).
+			Msg("too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
+		leave(s.draining[:excess])
+		s.draining = slices.Delete(s.draining, 0, excess)
 	}
 }
 
