@@ -61,7 +61,7 @@ func BenchmarkDistantNodes(b *testing.B) {
 
 	brokers := []broker{
 		{results.Trivium, func(b *testing.B) *distantCluster { return distantTrivium(b, "") }},
-		{results.RabbitMQ, distantRabbitMQ},
+		{results.RabbitMQ, func(b *testing.B) *distantCluster { return distantRabbitMQ(b, harness.RabbitMQConfig{}) }},
 	}
 	if *baseline != "" {
 		brokers[1] = broker{results.Baseline, func(b *testing.B) *distantCluster { return distantTrivium(b, *baseline) }}
@@ -90,7 +90,7 @@ func BenchmarkDistantNodes(b *testing.B) {
 }
 
 func distantTrivium(b *testing.B, binary string) *distantCluster {
-	cluster := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Network: true, DataGroups: 1, Binary: binary})
+	cluster := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Network: true, DataGroups: 1, STOMP: true, Binary: binary})
 	harness.Must(b, cluster.WaitHealthy(clusterTimeout))
 	first := cluster.Nodes[0]
 	harness.Must(b, first.Lead()) // it has led since it began the cluster, and now stays the preferred leader
@@ -103,12 +103,14 @@ func distantTrivium(b *testing.B, binary string) *distantCluster {
 	}
 }
 
-func distantRabbitMQ(b *testing.B) *distantCluster {
+// distantRabbitMQ starts RabbitMQ with the plugins that config names.
+func distantRabbitMQ(b *testing.B, config harness.RabbitMQConfig) *distantCluster {
 	if *rabbitMQ == "" {
 		b.Fatal("-rabbitmq does not name an installation")
 	}
 
-	cluster := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: 3, Network: true})
+	config.Prefix, config.Nodes, config.Network = *rabbitMQ, 3, true
+	cluster := harness.StartRabbitMQCluster(b, config)
 	index := -1
 	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has three nodes and a leader", 0, func() int {
 		index = cluster.MetadataLeader()

@@ -46,6 +46,7 @@ func (r *renderer) block(name string) string {
 		"replay":         r.replay,
 		"repair":         r.repair,
 		"nodes":          r.nodes,
+		"features":       r.features,
 		"readme-machine": r.readmeMachine,
 		"readme-stack":   r.readmeStack,
 		"readme-rates":   r.readmeRates,

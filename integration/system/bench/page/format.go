@@ -37,6 +37,9 @@ var units = map[results.Figure]string{
 	results.Errors:          "errors",
 	results.Repeats:         "repeats",
 	results.Lost:            "lost",
+	results.UsualSize:       "N",
+	results.UsualTime:       "ms for N",
+	results.TenfoldTime:     "ms for 10 N",
 }
 
 // number rounds a value to three significant digits from 100 on, and to two below.

@@ -21,7 +21,9 @@ import (
 const FullRuns = 3
 
 // MayBeMissing lists the parts that the pages can do without. Until one is measured, the block with its name says so.
-var MayBeMissing = []string{"replay", "repair", "kafka-variants", fastDevices, "patterns", "stomp", "web-stomp", "nodes", "distant"}
+var MayBeMissing = []string{
+	"replay", "repair", "kafka-variants", fastDevices, "patterns", "stomp", "web-stomp", "nodes", "distant", "features",
+}
 
 const imageDir = "docs/images"
 

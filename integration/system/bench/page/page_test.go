@@ -88,3 +88,28 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 		}
 	}
 }
+
+func TestFeaturesListTheirGaps(t *testing.T) {
+	cell := func(row, broker string, usual, tenfold float64) results.Cell {
+		return results.Cell{Row: "s: " + row, Broker: broker, Figures: map[results.Figure]results.Runs{
+			results.UsualSize: {1000}, results.UsualTime: {usual}, results.TenfoldTime: {tenfold},
+		}}
+	}
+	r := renderer{file: &results.File{Parts: []results.Part{{Name: "features", Cells: []results.Cell{
+		cell("Level", results.Trivium, 10, 150), cell("Level", results.RabbitMQ, 9.5, 150),
+		cell("Slower", results.Trivium, 10, 100), cell("Slower", results.RabbitMQ, 20, 50),
+		cell("Growing", results.Trivium, 10, 160),
+		cell("Synced", results.Trivium, 10, 100), cell("Synced", results.Mosquitto, 1, 10),
+	}}}}}
+
+	gaps, all, _ := strings.Cut(r.features(), "All operations")
+
+	want := "| `s` | Slower | It takes 2.0 times as long as RabbitMQ for 10 N |\n" +
+		"| `s` | Growing | It takes 16 times as long for 10 N as for N |\n\n"
+	if !strings.HasSuffix(gaps, "---|\n"+want) {
+		t.Errorf("gaps: got %s, want %s", gaps, want)
+	}
+	if want := "| `s` | Synced | 1,000 | 10 | 100 | Mosquitto | 1.0 | 10 |"; !strings.Contains(all, want) {
+		t.Errorf("all operations: got %s, want the row %s", all, want)
+	}
+}

@@ -65,6 +65,13 @@ const (
 	Lost            Figure = "lost"
 )
 
+// The figures of the part "features".
+const (
+	UsualSize   Figure = "usual_size"
+	UsualTime   Figure = "usual_size_ms"
+	TenfoldTime Figure = "tenfold_size_ms"
+)
+
 // WaitLimit is the LongestWait of a client that was given up.
 const WaitLimit = 20
 

@@ -41,6 +41,10 @@ var (
 		script: "command -v mosquitto || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto; }",
 		peer:   true,
 	}
+	mosquittoClients = &need{
+		script: "command -v mosquitto_pub || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto-clients; }",
+		peer:   true,
+	}
 	kafkaTools = &need{script: "sh integration/peers/java/install.sh kafka"}
 	perfTest   = &need{script: "sh integration/peers/java/install.sh perftest"}
 	superuser  = &need{script: `[ "$(id -u)" = 0 ] || { echo "this part needs root" >&2; exit 1; }`}
