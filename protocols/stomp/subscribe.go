@@ -245,8 +245,21 @@ func (c *conn) unsubscribe(s *subscription) {
 	s.consumer.Drain()
 }
 
+// unsubscribeAll is unsubscribe for all subscriptions, which leave together.
 func (c *conn) unsubscribeAll() {
 	for _, s := range c.subscriptions {
-		c.unsubscribe(s)
+		s.stop()
 	}
+
+	var leaving []flow.Leaver
+	for _, s := range c.subscriptions {
+		if s.taken > 0 {
+			c.unsubscribe(s)
+			continue
+		}
+		s.unsubscribed = true
+		leaving = append(leaving, s.leaver())
+	}
+	clear(c.subscriptions)
+	flow.LeaveAll(leaving)
 }
