@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"slices"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -88,8 +90,9 @@ func deleteUser(c *caller, req *api.UserPath) (api.NoContent, error) {
 
 func deleteUsers(c *caller, req *api.DeleteUsersRequest) (api.NoContent, error) {
 	c.Audit(fields{"names": req.Body.Users})
-	for _, name := range req.Body.Users {
-		if err := c.s.broker.DropUser(c.ctx, name); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+	const usersPerCommit = 100
+	for names := range slices.Chunk(req.Body.Users, usersPerCommit) {
+		if err := c.s.broker.DropUsers(c.ctx, names); err != nil {
 			return api.NoContent{}, err
 		}
 	}

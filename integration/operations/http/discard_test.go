@@ -205,6 +205,7 @@ func TestDiscardingRequestsLoseNoMoreThanAgreed(t *testing.T) {
 		api.DeleteRetained.Declaration, api.AbortTransaction.Declaration, api.RemoveNode.Declaration,
 		api.StartRemoval.Declaration, api.RevokeIdentity.Declaration,
 	}
+	others = append(others, api.DeleteMatchingRetained.Declaration) // its case is among the tests of `retained delete`
 	for _, d := range api.Declarations() {
 		hasCase := slices.ContainsFunc(discardCases(), func(c discardCase) bool { return c.op == d })
 		if d.Discards && !hasCase && !slices.Contains(others, d) {

@@ -37,7 +37,7 @@ func checkBinding(b *kernel.Binding) error {
 // owner's rules, the user becomes its new owner. Bind returns CodeNotFound if the source or destination is missing, and
 // CodeInvalid for a key or arguments that the exchange type rejects. The stored binding is BindingFor(b).
 func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
-	return c.bind(b, func(stored kernel.Binding, old *catalog.Binding) routing.Author {
+	return c.bind([]OwnedBinding{{Binding: b}}, func(_ *OwnedBinding, stored kernel.Binding, old *catalog.Binding) routing.Author {
 		if old != nil && !old.Author.Orphaned() && decideBinding(c.s.view.Directory(), old).Allowed {
 			return authorOf(old)
 		}
@@ -53,17 +53,23 @@ func (c *Client) bindingAuthor(b, stored kernel.Binding) routing.Author {
 	return routing.Author{Owner: c.Owner(), ByRule: c.Rights().NeedsMQTTRule(b, stored)}
 }
 
-// ImportBinding is Bind for the operator, who names the author. If author is zero, an existing binding keeps its
-// author, and a new binding belongs to the operator.
-func (c *Client) ImportBinding(b kernel.Binding, author routing.Author) error {
+// OwnedBinding is a binding with its author, which may be zero.
+type OwnedBinding struct {
+	kernel.Binding
+	Author routing.Author
+}
+
+// ImportBindings is Bind for the operator, who names the authors. It adds all bindings in one commit, or none. Without an
+// author, an existing binding keeps its own, and a new binding belongs to the operator.
+func (c *Client) ImportBindings(list []OwnedBinding) error {
 	if !c.operator {
 		return kernel.NewError(kernel.CodeAccessRefused, "only an import can name the owner of a binding")
 	}
 
-	return c.bind(b, func(_ kernel.Binding, old *catalog.Binding) routing.Author {
+	return c.bind(list, func(b *OwnedBinding, _ kernel.Binding, old *catalog.Binding) routing.Author {
 		switch {
-		case author != routing.Author{}:
-			return author
+		case b.Author != routing.Author{}:
+			return b.Author
 		case old != nil:
 			return authorOf(old)
 		}
@@ -84,61 +90,87 @@ func authorOf(b *catalog.Binding) routing.Author {
 	return routing.Author{Owner: b.Author, ByRule: b.ByRule}
 }
 
-// bind adds a binding with the author that choose returns for its stored form. old is nil if the binding is new.
-func (c *Client) bind(b kernel.Binding, choose func(stored kernel.Binding, old *catalog.Binding) routing.Author) error {
-	var added bool
-	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
-		// The change may run more than once, so each run starts afresh.
-		added, b = false, binding.Binding
-		x, err := c.bindingSource(ch, &b)
-		if err != nil {
-			return err
-		}
-		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil {
-			return err
-		}
+// authorChoice returns the author of a binding that is requested as b, and stored in another form if the user's rights
+// demand it. old is nil if the binding is new.
+type authorChoice func(b *OwnedBinding, stored kernel.Binding, old *catalog.Binding) routing.Author
 
-		old, exists := ch.state.StoredBinding(&binding)
-		author := choose(b, old)
-		// An existing binding is written again only if its author changes.
-		if exists && author == authorOf(old) {
-			ch.found(bindingKey(&binding))
-			return nil
-		}
-
-		if t, ok := ch.state.Topic(c.tenant.Name(), kernel.Plain, b.Queue); ok && t.Migrating() && !b.ToExchange && !exists {
-			return t.ErrMigrating()
-		}
-
-		if err := ch.holdOwner(c); err != nil {
-			return err
-		}
-
-		binding.Author, binding.ByRule = author.Owner, author.ByRule
-		ch.add(catalog.PutBinding{Binding: binding})
-		// A provisional queue must not expire once a binding leads to it.
-		if t, ok := ch.state.Topic(binding.Tenant, kernel.Plain, b.Queue); ok && !b.ToExchange {
-			ch.keep(t.ID)
-
-			// This binding feeds the topic's readers, so it must outlive a queue that is declared on the topic later.
-			if t.IsUnclaimed() && t.Queue == nil {
-				ch.add(catalog.PutTopic{Topic: c.s.asCreated(t)})
+// bind adds bindings in one commit.
+func (c *Client) bind(list []OwnedBinding, choose authorChoice) error {
+	var added []kernel.Binding
+	err := c.change(func(ch *change) error {
+		added = nil // the change may run more than once
+		for i := range list {
+			binding, err := c.lockBinding(ch, list[i].Binding)
+			isAdded := false
+			if err == nil {
+				isAdded, err = c.putBinding(ch, &list[i], binding, choose)
+			}
+			if err != nil {
+				added = nil
+				return err
+			}
+			if isAdded {
+				added = append(added, binding.Binding)
 			}
 		}
-		added = true
 		return nil
 	})
 
-	if added {
-		c.auditBinding("binding.create", &b, err)
+	for i := range added {
+		c.auditBinding("binding.create", &added[i], err)
 	}
 	return err
+}
+
+// putBinding adds the stored form of a requested binding to a change, unless it exists with the same author.
+func (c *Client) putBinding(ch *change, requested *OwnedBinding, binding catalog.Binding, choose authorChoice) (added bool, err error) {
+	b := binding.Binding
+	x, err := c.bindingSource(ch, &b)
+	if err != nil {
+		return false, err
+	}
+	if err := routing.CheckBinding(x.RoutingType(), &b); err != nil {
+		return false, err
+	}
+
+	old, exists := ch.state.StoredBinding(&binding)
+	author := choose(requested, b, old)
+	if exists && author == authorOf(old) {
+		ch.found(bindingKey(&binding))
+		return false, nil
+	}
+
+	if t, ok := ch.state.Topic(c.tenant.Name(), kernel.Plain, b.Queue); ok && t.Migrating() && !b.ToExchange && !exists {
+		return false, t.ErrMigrating()
+	}
+
+	if err := ch.holdOwner(c); err != nil {
+		return false, err
+	}
+
+	binding.Author, binding.ByRule = author.Owner, author.ByRule
+	ch.add(catalog.PutBinding{Binding: binding})
+	// A provisional queue must not expire once a binding leads to it.
+	if t, ok := ch.state.Topic(binding.Tenant, kernel.Plain, b.Queue); ok && !b.ToExchange {
+		ch.keep(t.ID)
+
+		// This binding feeds the topic's readers, so it must outlive a queue that is declared on the topic later.
+		if t.IsUnclaimed() && t.Queue == nil {
+			ch.add(catalog.PutTopic{Topic: c.s.asCreated(t)})
+		}
+	}
+	return true, nil
 }
 
 // Unbind removes a binding. A missing binding, source or destination is not an error.
 func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 	var found bool
-	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
+	err := c.change(func(ch *change) error {
+		binding, err := c.lockBinding(ch, b)
+		if err != nil {
+			return err
+		}
+
 		// The user's rights may have changed since the key was stored, with dots or as a filter.
 		binding.Binding = b
 		if exact, ok := routing.AsFilterBinding(b); ok && b.Exchange == kernel.ExchangeTopic &&
@@ -150,7 +182,7 @@ func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 		if !found {
 			return nil
 		}
-		_, err := c.bindingSource(ch, &b)
+		_, err = c.bindingSource(ch, &b)
 		ch.tx.Add(catalog.DropBinding{Binding: binding})
 		return err
 	})
@@ -174,25 +206,23 @@ func decideBinding(dir *access.Directory, b *catalog.Binding) access.Decision {
 	return dir.Author(b.Author, b.Tenant).Binding(b.Binding, b.ByRule)
 }
 
-// changeBinding authorizes a change of a binding and locks both its ends for reading. fn gets BindingFor(b).
-func (c *Client) changeBinding(b kernel.Binding, fn func(*change, catalog.Binding) error) error {
+// lockBinding authorizes a change of a binding and locks both its ends for reading. It returns BindingFor(b).
+func (c *Client) lockBinding(ch *change, b kernel.Binding) (catalog.Binding, error) {
 	if err := checkBinding(&b); err != nil {
-		return err
+		return catalog.Binding{}, err
 	}
-	return c.change(func(ch *change) error {
-		b, d := c.Checker().Bind(b) // it depends on the exchange's type
-		if err := c.Enforce(d); err != nil {
-			return err
-		}
+	b, d := c.Checker().Bind(b) // it depends on the exchange's type
+	if err := c.Enforce(d); err != nil {
+		return catalog.Binding{}, err
+	}
 
-		ch.rlock(lockExchange, b.Exchange)
-		if b.ToExchange {
-			ch.rlock(lockExchange, b.Queue)
-		} else {
-			ch.rlock(lockTopic, b.Queue)
-		}
-		return fn(ch, catalog.Binding{Tenant: c.tenant.Name(), Binding: b})
-	})
+	ch.rlock(lockExchange, b.Exchange)
+	if b.ToExchange {
+		ch.rlock(lockExchange, b.Queue)
+	} else {
+		ch.rlock(lockTopic, b.Queue)
+	}
+	return catalog.Binding{Tenant: c.tenant.Name(), Binding: b}, nil
 }
 
 // bindingSource returns a binding's exchange after checking its destination. Errors:

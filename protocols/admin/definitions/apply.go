@@ -251,11 +251,7 @@ func (p *Plan) declare(ctx context.Context, w *writer, d *declarations) {
 		return withObject("exchange log", l.Exchange, err)
 	})
 
-	declareAll(ctx, w, d.bindings, func(c *broker.Conn, b ownedBinding) error {
-		owner := b.author.Owner
-		b.author.Owner = p.departureOf(owner).Binding(owner, c.Tenant().Name(), b.Binding, b.author.ByRule)
-		return withObject("binding", b.Queue, c.ImportBinding(b.Binding, b.author))
-	})
+	declareInBatches(ctx, w, d.bindings, bindingBatch, p.importBindings)
 
 	declareAll(ctx, w, d.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
 		_, err := c.PutRoute(r, false)
@@ -281,4 +277,24 @@ func (p *Plan) declare(ctx context.Context, w *writer, d *declarations) {
 
 func pauseQueue(c *broker.Conn, name string) error {
 	return withObject("queue", name, c.PauseQueue(name, true))
+}
+
+// importBindings adds bindings with one commit. If that fails, it adds them one by one, so that the error names its cause.
+func (p *Plan) importBindings(c *broker.Conn, batch []ownedBinding) error {
+	list := make([]topology.OwnedBinding, len(batch))
+	for i, b := range batch {
+		owner := b.author.Owner
+		b.author.Owner = p.departureOf(owner).Binding(owner, c.Tenant().Name(), b.Binding, b.author.ByRule)
+		list[i] = topology.OwnedBinding{Binding: b.Binding, Author: b.author}
+	}
+
+	if err := c.ImportBindings(list); err == nil || len(list) == 1 || kernel.UnavailableOrUnknown(err) {
+		return withObject("binding", list[0].Queue, err)
+	}
+	for i := range list {
+		if err := c.ImportBindings(list[i : i+1]); err != nil {
+			return withObject("binding", list[i].Queue, err)
+		}
+	}
+	return nil
 }

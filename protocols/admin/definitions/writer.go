@@ -20,6 +20,9 @@ const (
 	importAttempts = 5
 	// importConcurrency is how many declarations run at once, so that they share commits.
 	importConcurrency = 64
+	// bindingBatch is how many bindings one declaration adds. The declarations of other clients wait behind
+	// importConcurrency of these.
+	bindingBatch = 16
 )
 
 // writer makes a sequence of changes for an Importer. It keeps the first error, and makes no change after it.
@@ -85,18 +88,28 @@ func putAll[T any](ctx context.Context, w *writer, list []T, put func(context.Co
 
 // declareAll calls declare concurrently for each object.
 func declareAll[T any](ctx context.Context, w *writer, objects []inVHost[T], declare func(*broker.Conn, T) error) {
+	declareInBatches(ctx, w, objects, 1, func(conn *broker.Conn, batch []T) error { return declare(conn, batch[0]) })
+}
+
+// declareInBatches calls declare concurrently for runs of up to size objects of one virtual host.
+func declareInBatches[T any](ctx context.Context, w *writer, objects []inVHost[T], size int, declare func(*broker.Conn, []T) error) {
 	g, failed := errgroup.WithContext(context.Background())
 	g.SetLimit(importConcurrency)
-	for _, o := range objects {
-		if w.err != nil || failed.Err() != nil {
-			break
+	for len(objects) > 0 && w.err == nil && failed.Err() == nil {
+		vhost := objects[0].vhost
+		var batch []T
+		for len(objects) > 0 && objects[0].vhost == vhost && len(batch) < size {
+			batch = append(batch, objects[0].object)
+			objects = objects[1:]
 		}
 
-		w.err = w.withConn(o.vhost, func(conn *broker.Conn) error {
-			g.Go(func() error { return retry(ctx, func() error { return declare(conn, o.object) }) })
+		w.err = w.withConn(vhost, func(conn *broker.Conn) error {
+			g.Go(func() error { return retry(ctx, func() error { return declare(conn, batch) }) })
 			return nil
 		})
-		w.finish("", nil)
+		for range batch {
+			w.finish("", nil)
+		}
 	}
 	w.err = cmp.Or(w.err, g.Wait())
 }
