@@ -164,14 +164,14 @@ func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) 
 
 	// The retained messages that were being sent continue after the last topic that was sent.
 	for _, st := range r.streams {
-		if s := c.subscribers[st.filter]; s != nil {
+		if s := c.subscribers.Get(st.filter); s != nil {
 			c.startRetained(s, st.last)
 		}
 	}
 
 	byConsumer := make(map[consumer][]slot)
 	for _, d := range r.slots {
-		if s := c.subscribers[d.filter]; s != nil && s.settles() {
+		if s := c.subscribers.Get(d.filter); s != nil && s.settles() {
 			d.subscriber, d.stage = s, due
 			byConsumer[s.consumer] = append(byConsumer[s.consumer], d.slot)
 		}
@@ -197,7 +197,7 @@ func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) 
 // received it.
 func (c *conn) qos2Slot(p session.Delivery) slot {
 	d := slot{
-		subscriber: c.subscribers[p.Filter],
+		subscriber: c.subscribers.Get(p.Filter),
 		id:         p.PacketID,
 		count:      p.Count,
 		qos:        2,

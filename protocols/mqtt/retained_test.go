@@ -251,7 +251,7 @@ func testRetainedBackPressure(t *testing.T, version byte) {
 		e := &endless{}
 		c.out.mu.Lock()
 		c.streams.list = append(c.streams.list, &retainedStream{
-			parent:     c.subscribers["t"],
+			parent:     c.subscribers.Get("t"),
 			subscriber: &subscriber{conn: c},
 			cursor:     e,
 			more:       true,

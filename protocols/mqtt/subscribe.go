@@ -208,10 +208,10 @@ func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []sessi
 
 // addSubscriber activates a subscriber, replacing any earlier one with the same filter.
 func (c *conn) addSubscriber(s *subscriber, r session.Subscribed) {
-	if old := c.subscribers[s.filter]; old != nil {
+	if old := c.subscribers.Get(s.filter); old != nil {
 		c.removeSubscriber(old, true)
 	}
-	c.subscribers[s.filter] = s
+	c.subscribers.Put(s.filter, s)
 	s.activate(r)
 	if s.consumer != nil && s.noLocal {
 		c.noLocals++
@@ -219,7 +219,7 @@ func (c *conn) addSubscriber(s *subscriber, r session.Subscribed) {
 }
 
 func (c *conn) removeSubscriber(s *subscriber, replaced bool) {
-	delete(c.subscribers, s.filter)
+	c.subscribers.Delete(s.filter)
 	if s.consumer != nil && s.noLocal {
 		c.noLocals--
 	}
@@ -323,7 +323,7 @@ func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error 
 // unsubscribeAll removes subscriptions from the session and from the connection.
 func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 	for _, name := range filters {
-		if s := c.subscribers[name]; s != nil && s.isShared() {
+		if s := c.subscribers.Get(name); s != nil && s.isShared() {
 			c.endShared(s)
 		}
 	}
@@ -333,9 +333,9 @@ func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 		return nil, err
 	}
 	for _, name := range filters {
-		if s := c.subscribers[name]; s != nil {
+		if s := c.subscribers.Get(name); s != nil {
 			// The queue may hold the only copy of a message that another subscription matches.
-			c.removeSubscriber(s, c.getsOneCopy() && s.consumer == nil && len(c.subscribers) > 1)
+			c.removeSubscriber(s, c.getsOneCopy() && s.consumer == nil && c.subscribers.Len() > 1)
 			c.out.finishInFlight(s, copies)
 		}
 	}
@@ -362,7 +362,7 @@ func (c *conn) endShared(sub *subscriber) {
 func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 	deleted := make(map[string]bool)
 	for _, name := range filters {
-		if s := c.subscribers[name]; s != nil && s.settles() {
+		if s := c.subscribers.Get(name); s != nil && s.settles() {
 			deleted[name] = true
 		}
 	}

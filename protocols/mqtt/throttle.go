@@ -85,7 +85,7 @@ func (c *conn) returnDeliveries() {
 	}
 
 	c.returned = true
-	for _, sub := range c.subscribers {
+	for sub := range c.subscribers.All {
 		if sub.isShared() && sub.settles() {
 			sub.consumer.Stop()
 		}

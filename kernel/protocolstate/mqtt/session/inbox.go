@@ -51,7 +51,7 @@ func (s *Session) JoinInbox(ctx context.Context, to kernel.Receiver) (Consumer, 
 
 	target := topology.JoinTarget{Topic: in.topic, Location: s.location(), Revision: in.revision}
 	opt := kernel.ConsumerOptions{Session: s.clientID, OneCopy: s.oneCopy != nil}
-	for sub := range s.subs.all {
+	for sub := range s.subs.All {
 		// The subscription is not permitted. If the only copy of a message went to it, the client would get none.
 		if sub.inbox && sub.to == nil {
 			opt.OneCopy = false

@@ -44,13 +44,13 @@ func (c *overlapCheck) addShape(filter string) {
 // watchOverlaps prepares admitOverlap for the subscriptions of a round.
 func (s *Session) watchOverlaps(specs []Spec) {
 	limit := s.service.cfg.Limits.Overlap
-	if !s.durable || (s.overlaps == nil && s.subs.len()+len(specs) <= limit) {
+	if !s.durable || (s.overlaps == nil && s.subs.Len()+len(specs) <= limit) {
 		return
 	}
 
 	if s.overlaps == nil {
 		s.overlaps = &overlapCheck{shapes: make(map[string]struct{})}
-		for sub := range s.subs.all {
+		for sub := range s.subs.All {
 			s.overlaps.addShape(sub.Filter)
 		}
 	}
@@ -68,7 +68,7 @@ func (s *Session) watchOverlaps(specs []Spec) {
 	}
 
 	*c = overlapCheck{tree: new(filterTree)}
-	for sub := range s.subs.all {
+	for sub := range s.subs.All {
 		if c.holds(sub) {
 			c.tree.add(sub.Filter, 1)
 		}

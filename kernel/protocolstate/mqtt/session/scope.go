@@ -107,7 +107,7 @@ func (s *Session) widenInbox(ctx context.Context) error {
 	defer s.mu.Unlock()
 
 	var changes []change
-	for sub := range s.subs.all {
+	for sub := range s.subs.All {
 		if scope := s.widerScope(sub); sub.inbox && scope != sub.scope {
 			next := *sub
 			next.scope = scope

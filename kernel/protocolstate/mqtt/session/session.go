@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/smallmap"
 )
 
 // detachWait is how long Detach waits for the manager before it continues in the background.
@@ -53,9 +54,9 @@ type Session struct {
 	widens     atomic.Bool   // it is in the widener's queue
 	released   chan struct{} // closed once the manager has answered Detach
 
-	mu          sync.Mutex // held during changes of the subscriptions
-	subs        subscriptionSet
-	filterBytes int // total length of the keys of subs
+	mu          sync.Mutex                 // held during changes of the subscriptions
+	subs        smallmap.Map[subscription] // by filter
+	filterBytes int                        // total length of the keys of subs
 	// draining holds the consumers of removed shared subscriptions, oldest first. They get no
 	// new deliveries, but the client can still settle theirs (MQTT 5.0, 3.10.4-3).
 	draining []*consume.Consumer
@@ -207,7 +208,7 @@ func (s *Session) restore(res *sessionpb.AttachResponse) {
 	// from both to the filter.
 	filters := make(map[kernel.ShareGroupAddress]string)
 	numbered := make(map[int32]string)
-	s.subs.grow(len(res.Subscriptions))
+	s.subs.Grow(len(res.Subscriptions))
 	s.resumed.Subscriptions = slices.Grow(s.resumed.Subscriptions, len(res.Subscriptions))
 
 	for _, stored := range res.Subscriptions {
@@ -264,7 +265,7 @@ func (s *Session) Detach(e Ending) {
 
 	s.mu.Lock()
 	var consumers []*consume.Consumer
-	for sub := range s.subs.all {
+	for sub := range s.subs.All {
 		consumers = append(consumers, s.stopFeed(sub)...)
 	}
 
@@ -272,7 +273,7 @@ func (s *Session) Detach(e Ending) {
 	if m := s.inbox.joined(); m != nil {
 		m.Leave()
 	}
-	s.subs = subscriptionSet{}
+	s.subs = smallmap.Map[subscription]{}
 	s.draining = nil
 	s.mu.Unlock()
 

@@ -231,14 +231,14 @@ func roundLength(specs []Spec) int {
 
 // prepare returns the changes that are valid, permitted and within the limits.
 func (s *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
-	count, bytes := s.subs.len(), s.filterBytes
+	count, bytes := s.subs.Len(), s.filterBytes
 	var memory int64 // of the round's new subscriptions outside the inbox
 	s.watchOverlaps(specs)
 
 	round = make([]change, 0, len(specs))
 	for i := range specs {
 		filter := specs[i].Subscription.Filter
-		old := s.subs.get(filter)
+		old := s.subs.Get(filter)
 		next, err := s.newSubscription(specs[i].Subscription, old)
 		if err == nil && old == nil {
 			err = s.checkLimits(next, count+1, bytes+len(filter))
@@ -361,7 +361,7 @@ func (s *Session) subscribe(ctx context.Context, round []change) error {
 	round = slices.DeleteFunc(round, func(c change) bool { return c.out.Err != nil })
 	shared := slices.DeleteFunc(slices.Clone(round), func(c change) bool { return !c.next.shared() })
 	err := forEach(shared, func(_ int, c change) error { return s.join(ctx, c) })
-	s.subs.grow(len(round) - s.subs.len())
+	s.subs.Grow(len(round) - s.subs.Len())
 
 	for _, c := range round { // also after an error, so that Detach finds the consumers
 		if c.out.Err == nil {
@@ -474,7 +474,7 @@ func (s *Session) activate(c change) {
 }
 
 func (s *Session) put(sub *subscription) {
-	if s.subs.put(sub) {
+	if s.subs.Put(sub.Filter, sub) {
 		s.filterBytes += len(sub.Filter)
 	}
 }
@@ -522,12 +522,12 @@ func (s *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 	req := &sessionpb.SubscribeRequest{Holder: s.holder}
 	var consumers []*consume.Consumer
 	for i, filter := range filters {
-		sub := s.subs.get(filter)
+		sub := s.subs.Get(filter)
 		existed[i] = sub != nil
 		if sub == nil {
 			continue
 		}
-		s.subs.delete(filter)
+		s.subs.Delete(filter)
 		s.filterBytes -= len(filter)
 		s.forgetOverlap(sub)
 		req.Subscriptions = append(req.Subscriptions, &sessionpb.Subscription{Filter: []byte(filter)})
@@ -571,7 +571,7 @@ func (s *Session) Revoke() {
 	}
 	defer s.mu.Unlock()
 
-	for sub := range s.subs.all {
+	for sub := range s.subs.All {
 		to := sub.to
 		if to == nil {
 			continue
