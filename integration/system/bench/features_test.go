@@ -86,7 +86,8 @@ func startFeatureSite(b *testing.B, broker string) featureSite {
 	var c *distantCluster
 	switch broker {
 	case results.Mosquitto:
-		m := harness.StartMosquitto(b, "persistence true", "max_inflight_messages 0", "max_queued_messages 0", "log_type error")
+		m := harness.StartMosquitto(b, "persistence true", "max_inflight_messages 0", "max_queued_messages 0",
+			"set_tcp_nodelay true", "log_type error")
 		site.leader, site.follower = m.Addresses, m.Addresses
 		return site
 	case results.RabbitMQ:
