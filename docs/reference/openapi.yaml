@@ -2162,6 +2162,11 @@ paths:
           in: query
           description: An MQTT topic filter, which is required.
           schema: {type: string}
+        - {$ref: '#/components/parameters/max_discard'}
+        - name: dry_run
+          in: query
+          description: With count, changes nothing, and says what the request would discard.
+          schema: {type: string, enum: [count]}
       responses:
         "200":
           description: OK
