@@ -28,6 +28,7 @@ import { Routes } from "./pages/routes.js";
 import { Trace } from "./pages/trace.js";
 import { TopicTree } from "./pages/topic-tree.js";
 import { Transactions } from "./pages/transactions.js";
+import { Shovel } from "./pages/shovel.js";
 import { Shovels } from "./pages/shovels.js";
 import { Identities, Role, Roles } from "./pages/roles.js";
 import { Rules } from "./pages/rules.js";
@@ -53,7 +54,7 @@ const menu = [
     pages: [
       { segment: "exchanges", title: "Exchanges", list: Exchanges, detail: Exchange },
       { segment: "routes", title: "Routes", list: Routes },
-      { segment: "shovels", title: "Shovels", list: Shovels },
+      { segment: "shovels", title: "Shovels", list: Shovels, detail: Shovel },
       { segment: "route-test", title: "Route test", list: RouteTest, oneTenant: true },
     ],
   },

@@ -1,12 +1,14 @@
-// The state of the backups to the bucket.
-import { useApi } from "../api.js";
-import { Badge, Card, Facts, Loaded, html } from "../components.js";
+// The schedule of backups, and those in the object store.
+import { hasRole, useApi } from "../api.js";
+import { Badge, Button, Card, Empty, Facts, Loaded, Muted, Table, html, numberColumn } from "../components.js";
 import { bytes, dateTime, duration } from "../format.js";
+import { downloadBackup, takeBackup, verifyBackup } from "./backup-actions.js";
 
 const started = (run) => `${dateTime(Date.parse(run.started_at))} on node ${run.node}`;
 
 function facts({ bucket, interval_seconds, keep, next_at, running, last_success: success, last_failure: failure }) {
-  if (!bucket) return [["Schedule", "None. This node has no object store."]];
+  if (!bucket)
+    return [["Schedule", "None. This node has no object store, so take backups here or with trivium backup."]];
   const recovered = success && failure && Date.parse(success.started_at) > Date.parse(failure.started_at);
   return [
     ["Schedule", `${interval_seconds ? `Every ${duration(interval_seconds * 1000)}` : "None"}, keeping ${keep}`],
@@ -24,9 +26,39 @@ function facts({ bucket, interval_seconds, keep, next_at, running, last_success:
   ];
 }
 
-export function Backups() {
+function StoredBackups() {
+  const state = (b) =>
+    b.error
+      ? html`<${Badge} tone="bad">incomplete<//> <${Muted}>${b.error}<//>`
+      : html`<${Badge} tone="good">complete<//>`;
+  const columns = [
+    { title: "Backup", cell: (b) => html`<span class="name">${b.id}</span>` },
+    { title: "Started", cell: (b) => dateTime(Date.parse(b.started_at)) },
+    numberColumn("Size", "bytes", bytes),
+    { title: "State", cell: state },
+    { cell: (b) => html`<${Button} variant="quiet" onClick=${() => verifyBackup(b)}>Verify<//>` },
+  ];
+  const newestFirst = (rows) => rows.toSorted((a, b) => b.id.localeCompare(a.id));
+  const empty = html`<${Empty} title="No backups in the object store" />`;
   return html`
-    <${Card} title="Backups">
-      <${Loaded} result=${useApi("backup/status", 10000)}>${(status) => html`<${Facts} items=${facts(status)} />`}<//>
+    <${Loaded} result=${useApi("backups", 60000, { timeout: 60000 })}>
+      ${(rows) => html`<${Table} columns=${columns} rows=${newestFirst(rows)} rowKey=${(b) => b.id} empty=${empty} />`}
+    <//>`;
+}
+
+export function Backups() {
+  const result = useApi("backup/status", 10000);
+  const mayBackUp = result.data && hasRole("administrator");
+  const actions =
+    mayBackUp &&
+    html`
+    <${Button} icon="download" onClick=${downloadBackup}>Download backup<//>
+    <${Button} onClick=${() => takeBackup(result.data)}>Take backup<//>`;
+  const note =
+    "Only backups in the object store are listed. Check a directory or a download with trivium restore --check --from, on the machine that has it.";
+  return html`
+    <${Card} title="Backups" note=${note} actions=${actions}>
+      <${Loaded} result=${result}>${(status) => html`<${Facts} items=${facts(status)} />`}<//>
+      ${mayBackUp && result.data.bucket && html`<${StoredBackups} />`}
     <//>`;
 }

@@ -2,7 +2,7 @@
 import { hasRole, request } from "../api.js";
 import { Button, Card, Table, html, numberColumn } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { bytes } from "../format.js";
+import { bytes, plural } from "../format.js";
 
 function describeStep({ kind, data_group, new_data_group, from, to, load }) {
   if (kind === "split")
@@ -17,9 +17,33 @@ function describe({ paused, active, waiting, held, imbalance, step, steps }) {
   if (waiting) return `Balancing waits: ${waiting}.`;
   if (active) return "Balancing is choosing its next step.";
   if (held) return `Balancing cannot go further: ${held}.`;
-  return imbalance
-    ? `Balancing is at rest, but ${imbalance}. Run trivium cluster rebalance if that lasts.`
-    : "Balancing is at rest.";
+  return imbalance ? `Balancing is at rest, but ${imbalance}. Rebalance if that lasts.` : "Balancing is at rest.";
+}
+
+const shownSteps = 5;
+
+async function describePlan() {
+  const { steps, held } = await request("GET", "cluster/rebalance/plan", { timeout: 60000 });
+  const limit = held ? ` It cannot go further: ${held}.` : "";
+  if (steps.length === 0) return `There is no step to take.${limit}`;
+
+  const more = steps.length > shownSteps ? "; and more" : "";
+  const list = steps.slice(0, shownSteps).map(describeStep).join("; ");
+  return `The plan has ${plural(steps.length, "step")}: ${list}${more}. Clients stay connected.${limit}`;
+}
+
+function startRebalance() {
+  openForm({
+    title: "Rebalance the cluster?",
+    text: describePlan,
+    waiting: "Planning the steps…",
+    action: "Rebalance",
+    async submit() {
+      const { rebalance } = await request("POST", "cluster/rebalance");
+      const isHeldUp = rebalance.paused || rebalance.waiting;
+      return isHeldUp ? describe(rebalance) : "Started balancing. The card Load shows its progress.";
+    },
+  });
 }
 
 function setPaused(paused) {
@@ -52,6 +76,7 @@ export function Balance({ cluster: { nodes, rebalance } }) {
   const actions =
     hasRole("administrator") &&
     html`
+    <${Button} onClick=${startRebalance}>Rebalance<//>
     <${Button} variant="quiet" onClick=${() => setPaused(!rebalance.paused)}>${rebalance.paused ? "Resume balancing" : "Pause balancing"}<//>`;
   return (
     nodes.length > 1 &&

@@ -2,6 +2,7 @@
 import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
+import { confirmDiscard } from "../discard.js";
 import { bytes, compareNames, duration } from "../format.js";
 import { Balance } from "./balance.js";
 import { Backups } from "./backups.js";
@@ -45,6 +46,7 @@ function drain({ name, draining }) {
         label: "Drain even if a group needs this node for its quorum",
         type: "checkbox",
         value: false,
+        apiName: "--force",
       },
     ],
     async submit({ force }) {
@@ -55,12 +57,12 @@ function drain({ name, draining }) {
 }
 
 function remove({ name }) {
-  confirm({
+  confirmDiscard({
     title: `Remove node ${name}?`,
-    text: "Its replicas move to other nodes, and you can cancel until then. Afterwards the node can only return with an empty data directory.",
     action: "Remove",
-    done: `Removing node ${name}.`,
-    run: () => request("PUT", path`cluster/nodes/${name}/removal`),
+    method: "PUT",
+    url: path`cluster/nodes/${name}/removal`,
+    done: `Removing node ${name}`,
   });
 }
 

@@ -3,7 +3,9 @@ import { hasRole, path, request } from "../api.js";
 import { Button, List, Page, Pairs, Tabs, html, numberColumn, vhostColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { withMatches } from "../matches.js";
+import { create, openEditor } from "../objects.js";
 import { inSelectedVhost } from "../state.js";
+import { parseDuration, parseSize } from "../units.js";
 
 const queueTargets = {
   queues: "Queues",
@@ -13,14 +15,33 @@ const queueTargets = {
 };
 const targets = { ...queueTargets, exchanges: "Exchanges", all: "Queues and exchanges" };
 
-/** Creates a policy, or edits the given one. */
-function editPolicy(resource, old) {
-  openForm({
+/** The keys of a definition that also take a text with a unit, and the functions that turn that into the API's number. */
+const unitParsers = {
+  "message-ttl": parseDuration,
+  expires: parseDuration,
+  "consumer-timeout": parseDuration,
+  "max-length-bytes": parseSize,
+};
+
+function withNumbers(definition) {
+  const convert = (key, value) => (typeof value === "string" ? (unitParsers[key]?.(value) ?? value) : value);
+  return Object.fromEntries(Object.entries(definition).map(([key, value]) => [key, convert(key, value)]));
+}
+
+const createPolicy = (resource) => openForm(policyForm(resource, null, (body, url) => create(url, body)));
+
+const editPolicy = (resource, { vhost, name }) =>
+  openEditor(path`${resource}/${vhost}/${name}`, (old, save) => policyForm(resource, old, save));
+
+/** old is null for a new policy. */
+function policyForm(resource, old, save) {
+  return {
+    tenant: old?.vhost,
     title: old ? `Edit ${old.name}` : "Create a policy",
     text: "The policy applies to existing queues at once. Limits and TTLs can discard their messages.",
     action: "Save",
     fields: [
-      !old && { name: "name", label: "Name", required: true },
+      !old && { name: "name", label: "Name", type: "name", required: true },
       !old && vhostField(),
       {
         name: "pattern",
@@ -42,7 +63,7 @@ function editPolicy(resource, old) {
         type: "json",
         required: true,
         value: old && JSON.stringify(old.definition),
-        placeholder: '{"max-length": 10000, "message-ttl": 60000}',
+        placeholder: '{"max-length": 10000, "message-ttl": "1h"}',
       },
       {
         name: "priority",
@@ -53,17 +74,19 @@ function editPolicy(resource, old) {
         help: "Of the matching policies, the one with the highest priority applies, unless one of its keys does not suit the queue’s type.",
       },
     ],
-    async submit({ name = old.name, vhost = old.vhost, ...body }, guard) {
+    async submit({ name = old.name, vhost = old.vhost, ...settings }, guard) {
       const url = path`${resource}/${vhost}/${name}`;
-      return withMatches(`Saved ${name}.`, { url, body }, () => request("PUT", guard(url), { body }));
+      const body = { ...settings, definition: withNumbers(settings.definition) };
+      return withMatches(`Saved ${name}.`, { url, body }, () => save(body, guard(url)));
     },
-  });
+  };
 }
 
 function PolicyList({ resource, editable }) {
   const remove = (p) =>
     confirm({
       title: `Delete ${p.name}?`,
+      tenant: p.vhost,
       text: "Its settings stop applying. Another matching policy may take its place.",
       action: "Delete",
       done: `Deleted ${p.name}.`,
@@ -84,7 +107,7 @@ function PolicyList({ resource, editable }) {
   ];
   return html`
     <${List} url=${inSelectedVhost(resource)} noun="policies" icon="sliders-horizontal" columns=${columns}
-      actions=${editable && html`<${Button} variant="primary" icon="plus" onClick=${() => editPolicy(resource)}>Create policy<//>`} />`;
+      actions=${editable && html`<${Button} variant="primary" icon="plus" onClick=${() => createPolicy(resource)}>Create policy<//>`} />`;
 }
 
 export function Policies() {

@@ -1,8 +1,9 @@
 // The quotas of tenants and users, with their usage.
-import { hasRole, request } from "../api.js";
+import { hasRole, request, withQuery } from "../api.js";
 import { Badge, Button, List, Muted, Page, html } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { bytes, count, rate } from "../format.js";
+import { create, openEditor } from "../objects.js";
 import { inSelectedVhost } from "../state.js";
 
 const eachUser = ["each-in-vhost", "each"];
@@ -27,17 +28,21 @@ const quotas = {
   "max-subscriptions": { title: "MQTT subscriptions", format: count, scopes: ["vhost", "user"] },
 };
 
-const limitField = (value) => ({
-  name: "limit",
+const isSize = (name) => /byte|memory/.test(name);
+
+const limitField = (type, value) => ({
+  name: type,
   label: "Limit",
-  type: "number",
+  type,
   required: true,
+  unlimited: true,
   value,
-  help: "Sizes are in bytes. -1 is unlimited.",
+  help: type === "size" ? "Such as 10 MB or 1 GiB, or unlimited." : "A number, or unlimited.",
 });
 
-const save = ({ vhost, user, each_user }, name, limit) =>
-  request("PUT", "quotas", { body: { vhost, user, each_user, limits: { [name]: limit } } });
+const limitType = (name) => (isSize(name) ? "size" : "count");
+
+const bodyOf = ({ vhost, user, each_user }, name, limit) => ({ vhost, user, each_user, limits: { [name]: limit } });
 
 function describeScope({ vhost, user, each_user }) {
   if (each_user) return vhost ? `Each user in ${vhost}` : "Each user";
@@ -51,7 +56,7 @@ function addQuota(kind, title) {
     action: "Save",
     fields: [
       ["vhost", "each-in-vhost"].includes(kind) && vhostField(),
-      kind === "user" && { name: "user", label: "User", required: true },
+      kind === "user" && { name: "user", label: "User", type: "name", required: true },
       {
         name: "name",
         label: "Quota",
@@ -61,26 +66,37 @@ function addQuota(kind, title) {
             .map(([name, q]) => [name, q.title]),
         ),
       },
-      limitField(),
+      ...["count", "size"].map((type) => ({ ...limitField(type), when: (v) => limitType(v.name) === type })),
     ],
-    async submit({ vhost, user, name, limit }) {
-      await save({ vhost, user, each_user: eachUser.includes(kind) }, name, Number(limit));
+    async submit({ vhost, user, name, ...limits }) {
+      await create(
+        "quotas",
+        bodyOf({ vhost, user, each_user: eachUser.includes(kind) }, name, limits[limitType(name)]),
+      );
       return `Saved ${name}.`;
     },
   });
 }
 
-const editQuota = (q) =>
-  openForm({
+function editQuota(q) {
+  const type = limitType(q.name);
+  async function load() {
+    const rows = await request("GET", withQuery("quotas", { name: `${q.vhost ?? ""}${q.user ?? ""} ${q.name}` }));
+    const current = rows.find((row) => row.name === q.name && describeScope(row) === describeScope(q));
+    return { current, etag: current?.etag };
+  }
+  const describeForm = (current, save) => ({
     title: `Edit ${q.name}`,
     text: describeScope(q),
     action: "Save",
-    fields: [limitField(String(q.limit))],
-    async submit({ limit }) {
-      await save(q, q.name, Number(limit));
+    fields: [limitField(type, current.limit)],
+    async submit(values) {
+      await save(bodyOf(q, q.name, values[type]));
       return `Saved ${q.name}.`;
     },
   });
+  openEditor("quotas", describeForm, { load });
+}
 
 const removeQuota = (q) =>
   confirm({
@@ -88,7 +104,7 @@ const removeQuota = (q) =>
     text: `${describeScope(q)} is no longer limited by it. A default may take its place.`,
     action: "Delete",
     done: `Deleted ${q.name}.`,
-    run: () => save(q, q.name, null),
+    run: () => request("PUT", "quotas", { body: bodyOf(q, q.name, null) }),
   });
 
 function Usage({ quota: { name, limit, usage } }) {
@@ -119,8 +135,8 @@ export function Quotas() {
     <${Button} icon="plus" onClick=${() => addQuota("each-in-vhost", "Set a default for each user in a tenant")}>Each user in a tenant<//>
     <${Button} icon="plus" onClick=${() => addQuota("each", "Set a default for each user")}>Each user<//>`;
   return html`
-    <${Page} title="Quotas" description="Quotas limit what a tenant or a user may publish, store and open, in the whole cluster.">
-      <${List} url=${inSelectedVhost("quotas")} noun="quotas" icon="pause" columns=${columns} actions=${actions}
+    <${Page} title="Quotas" description="Quotas limit what a tenant or a user may publish, store and open, in the whole cluster. Those of users apply in every tenant.">
+      <${List} url=${`${inSelectedVhost("quotas")}?with_users=true`} noun="quotas" icon="pause" columns=${columns} actions=${actions}
         rowKey=${(q) => `${describeScope(q)}\0${q.name}`} />
     <//>`;
 }

@@ -1,6 +1,6 @@
 // Roles and external identities.
 import { accessChange, accessSubmitter } from "../access.js";
-import { path, request, useApi } from "../api.js";
+import { path, request, restoreSession, useApi } from "../api.js";
 import {
   Badge,
   Button,
@@ -17,41 +17,44 @@ import {
 } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { withMatches } from "../matches.js";
+import { create, openEditor } from "../objects.js";
 import { defaultVhost, navigate } from "../state.js";
 import { RuleList, RuleTest, addedRules, parseACLs, parseMQTT, ruleFields } from "./rules.js";
-import { Tags } from "./users.js";
+import { Tags, tagsField } from "./users.js";
 
-/** Returns the function with which a form saves a role. */
-function roleSaver() {
+/** Opens a form with the current state of a role. Saving fails if another user has changed the role since. */
+const withRole = (name, describeForm) => openEditor(path`roles/${name}`, describeForm, { send: accessSubmitter() });
+
+const roleFields = (role) => [
+  { name: "description", label: "Description", value: role?.description },
+  tagsField(role?.tags, "Everyone with the role gets them."),
+];
+
+function createRole() {
   const send = accessSubmitter();
-  return (role) => send("PUT", path`roles/${role.name}`, role);
-}
-
-/** Creates a role, or edits the description and tags of the given one. */
-function editRole(role) {
-  const save = roleSaver();
   openForm({
-    title: role ? `Edit ${role.name}` : "Create a role",
-    action: role ? "Save" : "Create",
-    fields: [
-      !role && { name: "name", label: "Name", required: true },
-      { name: "description", label: "Description", value: role?.description },
-      {
-        name: "tags",
-        label: "Tags",
-        value: role?.tags.join(", "),
-        help: "Comma-separated. Everyone with the role gets them.",
-      },
-    ],
-    async submit({ name = role.name, description, tags }) {
-      if (!role && (await request("GET", path`roles/${name}`).catch(() => null)))
-        throw new Error(`The role ${name} already exists.`);
-      await save({ ...role, name, description, tags });
-      if (!role) navigate("roles", name);
-      return role ? `Saved ${name}.` : `Created ${name}.`;
+    title: "Create a role",
+    action: "Create",
+    fields: [{ name: "name", label: "Name", type: "name", required: true }, ...roleFields()],
+    async submit(role) {
+      await create(path`roles/${role.name}`, role, send);
+      navigate("roles", role.name);
+      return `Created ${role.name}.`;
     },
   });
 }
+
+const editRole = (name) =>
+  withRole(name, (role, save) => ({
+    title: `Edit ${name}`,
+    action: "Save",
+    fields: roleFields(role),
+    async submit(values) {
+      await save({ ...role, ...values });
+      await restoreSession(); // the user may have the role
+      return `Saved ${name}.`;
+    },
+  }));
 
 function deleteRole({ name }) {
   const { text, run } = accessChange(
@@ -81,19 +84,23 @@ export function Roles() {
   ];
   return html`
     <${Page} title="Roles" description="Named sets of permissions for users, tokens and certificates."
-      actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => editRole()}>Create role<//>`}>
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${createRole}>Create role<//>`}>
       <${List} url="roles" noun="roles" icon="shield" columns=${columns} />
     <//>`;
 }
 
 const actions = { configure: "Configure", write: "Write", read: "Read" };
 
-/** Adds permissions to a role, or edits the given ones. The form has the first topic permission, and keeps the others. */
-function editPermissions(role, old) {
-  const save = roleSaver();
+/** Edits the permissions of a role in a tenant, or adds some if no tenant is given. */
+const editPermissions = (name, vhost) => withRole(name, (role, save) => permissionsForm(role, vhost, save));
+
+/** The form has the first topic permission, and keeps the others. */
+function permissionsForm(role, vhost, save) {
+  const old = role.permissions.find((p) => p.vhost === vhost);
+  const isTaken = (tenant) => role.permissions.some((p) => p !== old && p.vhost === tenant);
   const [topic, ...otherTopics] = old?.topics ?? [];
   const restricted = (values) => values.restrict;
-  openForm({
+  return {
     title: `Permissions of ${role.name}`,
     text: "Regular expressions, which may contain {username}, {vhost} and {client_id}. Use .* to allow everything and ^$ to allow nothing.",
     action: "Save",
@@ -101,7 +108,9 @@ function editPermissions(role, old) {
       {
         name: "vhost",
         label: "Tenant",
-        value: old?.vhost ?? defaultVhost(),
+        type: "name",
+        value: vhost ?? defaultVhost(),
+        check: (tenant) => isTaken(tenant) && `The role has permissions in ${tenant} already. Edit those.`,
         required: true,
         help: "* matches any text.",
       },
@@ -119,7 +128,7 @@ function editPermissions(role, old) {
       const query = { url: path`roles/${role.name}/rules/${next.vhost}`, body: addedRules(old, next) };
       return withMatches("Saved the permissions.", query, () => save({ ...role, permissions }));
     },
-  });
+  };
 }
 
 function Permissions({ role }) {
@@ -128,10 +137,11 @@ function Permissions({ role }) {
       title: `Remove the permissions in ${old.vhost}?`,
       action: "Remove",
       done: "Removed the permissions.",
-      ...accessChange("Connections that have no other permissions there are closed.", "PUT", path`roles/${role.name}`, {
-        ...role,
-        permissions: role.permissions.filter((p) => p !== old),
-      }),
+      ...accessChange(
+        "Connections that have no other permissions there are closed.",
+        "DELETE",
+        path`roles/${role.name}/permissions/${old.vhost}`,
+      ),
     });
   const topics = (p) =>
     p.topics.map((t) => html`<div>${t.exchange}: write <code>${t.write}</code>, read <code>${t.read}</code></div>`);
@@ -142,23 +152,23 @@ function Permissions({ role }) {
     { title: "Rules", cell: (p) => html`<${RuleList} rules=${p} />` },
     {
       cell: (p) => html`
-        <${Button} variant="quiet" onClick=${() => editPermissions(role, p)}>Edit<//>
+        <${Button} variant="quiet" onClick=${() => editPermissions(role.name, p.vhost)}>Edit<//>
         <${Button} variant="quiet" icon="trash" label="Remove in ${p.vhost}" onClick=${() => remove(p)} />`,
     },
   ];
   return html`
-    <${Card} title="Permissions" actions=${html`<${Button} icon="plus" onClick=${() => editPermissions(role)}>Add permissions<//>`}>
+    <${Card} title="Permissions" actions=${html`<${Button} icon="plus" onClick=${() => editPermissions(role.name)}>Add permissions<//>`}>
       <${Table} columns=${columns} rows=${role.permissions} empty=${html`<${Empty} icon="shield" title="No permissions">The role gives no access to any tenant.<//>`} />
     <//>`;
 }
 
 export function Role({ args: [name] }) {
   const result = useApi(path`roles/${name}`);
-  const role = result.data;
+  const role = [401, 404].includes(result.error?.status) ? null : result.data;
   const buttons =
     role &&
     html`
-    <${Button} onClick=${() => editRole(role)}>Edit role<//>
+    <${Button} onClick=${() => editRole(name)}>Edit role<//>
     <${Button} icon="trash" onClick=${() => deleteRole(role)}>Delete<//>`;
   return html`
     <${Page} title=${name} parent=${["Roles", "roles"]} description=${role?.description} badges=${role && html`<${Tags} tags=${role.tags} />`} actions=${buttons}>
@@ -174,7 +184,9 @@ function revoke(identity) {
     text: "Its logins are refused and its connections are closed. Its MQTT sessions are deleted, with their wills and stored messages.",
     action: "Revoke",
     danger: true,
-    fields: [!identity && { name: "name", label: "Name", placeholder: "ext:authenticator:name", required: true }],
+    fields: [
+      !identity && { name: "name", label: "Name", type: "name", placeholder: "ext:authenticator:name", required: true },
+    ],
     async submit({ name = identity.name }) {
       const url = path`identities/${name}/revocation`;
       return withMatches(`Revoked ${name}.`, { method: "GET", url }, () => send("PUT", url));

@@ -1,22 +1,29 @@
 // Routes from topics to MQTT and to exchanges.
-import { hasRole, path, request } from "../api.js";
+import { hasRole, path } from "../api.js";
 import { Badge, Button, Link, List, Muted, Page, html, numberColumn, vhostColumn } from "../components.js";
-import { confirm, openForm, vhostField } from "../dialogs.js";
+import { openForm, vhostField } from "../dialogs.js";
+import { confirmDiscard } from "../discard.js";
+import { create, openEditor } from "../objects.js";
 import { inSelectedVhost } from "../state.js";
 
 const toExchange = (route) => route?.exchange !== undefined;
 
-/** Creates a route, or edits the given one. */
-function editRoute(old) {
+const createRoute = () => openForm(routeForm(null, (body, url) => create(url, body)));
+
+const editRoute = ({ vhost, name }) => openEditor(path`routes/${vhost}/${name}`, routeForm);
+
+/** old is null for a new route. */
+function routeForm(old, save) {
   const admin = hasRole("administrator");
-  openForm({
+  return {
+    tenant: old?.vhost,
     title: old ? `Edit ${old.name}` : "Create a route",
     text: admin
       ? "The route publishes with the permissions of its user."
       : "The route publishes with your permissions.",
     action: "Save",
     fields: [
-      !old && { name: "name", label: "Name", required: true },
+      !old && { name: "name", label: "Name", type: "name", required: true },
       !old && vhostField(),
       { name: "topic", label: "Topic", value: old?.topic, required: true, readOnly: Boolean(old) },
       {
@@ -58,19 +65,19 @@ function editRoute(old) {
     ],
     async submit({ name = old.name, vhost = old.vhost, to, exchange, qos, retain, ...rest }) {
       const body = { ...rest, qos: Number(qos), ...(to === "mqtt" ? { retain } : { exchange }) };
-      await request("PUT", path`routes/${vhost}/${name}`, { body });
+      await save(body, path`routes/${vhost}/${name}`);
       return `Saved ${name}.`;
     },
-  });
+  };
 }
 
 function deleteRoute(r) {
-  confirm({
+  confirmDiscard({
     title: `Delete ${r.name}?`,
-    text: "Its position is lost. Records that it has not routed stay in the topic until retention deletes them.",
+    vhost: r.vhost,
     action: "Delete",
-    done: `Deleted ${r.name}.`,
-    run: () => request("DELETE", path`routes/${r.vhost}/${r.name}`),
+    url: path`routes/${r.vhost}/${r.name}`,
+    done: `Deleted ${r.name}`,
   });
 }
 
@@ -103,6 +110,6 @@ export function Routes() {
   return html`
     <${Page} title="Routes" description="A route publishes the records of a topic to MQTT or to an exchange.">
       <${List} url=${inSelectedVhost("routes")} noun="routes" icon="send" columns=${columns}
-        actions=${editable && html`<${Button} variant="primary" icon="plus" onClick=${() => editRoute()}>Create route<//>`} />
+        actions=${editable && html`<${Button} variant="primary" icon="plus" onClick=${createRoute}>Create route<//>`} />
     <//>`;
 }

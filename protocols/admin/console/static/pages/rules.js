@@ -1,10 +1,11 @@
 // The MQTT rules and ACLs of users and roles, and their test.
 import { useState } from "../lib/preact-hooks.js";
 import { accessChange, accessSubmitter } from "../access.js";
-import { path, request, useApi, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html } from "../components.js";
+import { path, useApi, withQuery } from "../api.js";
+import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, PagedTable, Table, html } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { withMatches } from "../matches.js";
+import { create, openEditor } from "../objects.js";
 import { defaultVhost } from "../state.js";
 
 const denyOthers = "deny --others";
@@ -87,10 +88,22 @@ export function RuleList({ rules }) {
     ${all.length === 0 && html`<${Muted}>None<//>`}`;
 }
 
-/** Edits the given rules, or sets new ones. It asks for the user if none is given. */
-function editRules(user, old) {
+/** Sets the rules of a user in a tenant where it has none. It asks for the user if none is given. */
+function setRules(user) {
   const send = accessSubmitter();
-  openForm({
+  const save = (rules, url) =>
+    create(url, rules, send).catch((error) => {
+      if (error.kind === "already_exists") error.message = "The user has rules in this tenant already. Edit those.";
+      throw error;
+    });
+  openForm(rulesForm(user, null, save));
+}
+
+const editRules = ({ user, vhost }) =>
+  openEditor(path`rules/${vhost}/${user}`, (old, save) => rulesForm(user, old, save), { send: accessSubmitter() });
+
+function rulesForm(user, old, save) {
+  return {
     title: user ? `Rules of ${user}${old ? ` in ${old.vhost}` : ""}` : "Set rules",
     text: "A user may do what one of its rules, patterns or roles allows and none denies.",
     action: "Save",
@@ -98,6 +111,7 @@ function editRules(user, old) {
       !user && {
         name: "name",
         label: "User",
+        type: "name",
         required: true,
         help: "* stands for everyone who has access to the tenant.",
       },
@@ -106,12 +120,10 @@ function editRules(user, old) {
     ],
     async submit({ name = user, vhost = old.vhost, mqtt, acls }) {
       const url = path`rules/${vhost}/${name}`;
-      if (!old && (await request("GET", url).catch(() => null)))
-        throw new Error(`The user has rules in ${vhost} already. Edit those.`);
       const rules = { mqtt: parseMQTT(mqtt), acls: parseACLs(acls) };
-      return withMatches("Saved the rules.", { url, body: addedRules(old, rules) }, () => send("PUT", url, rules));
+      return withMatches("Saved the rules.", { url, body: addedRules(old, rules) }, () => save(rules, url));
     },
-  });
+  };
 }
 
 function removeRules({ user, vhost }) {
@@ -134,7 +146,7 @@ const ruleColumns = [
 
 const editColumn = {
   cell: (p) => html`
-    <${Button} variant="quiet" onClick=${() => editRules(p.user, p)}>Edit<//>
+    <${Button} variant="quiet" onClick=${() => editRules(p)}>Edit<//>
     <${Button} variant="quiet" icon="trash" label="Remove the rules in ${p.vhost}" onClick=${() => removeRules(p)} />`,
 };
 
@@ -142,7 +154,7 @@ export function UserRules({ user }) {
   const empty = html`<${Empty} icon="shield" title="No rules">Roles, permissions and the rules for all users decide.<//>`;
   return html`
     <${Card} title="Rules" note="The user’s own rules on MQTT topics, queues, exchanges and Kafka’s resources."
-      actions=${html`<${Button} icon="plus" onClick=${() => editRules(user)}>Set rules<//>`}>
+      actions=${html`<${Button} icon="plus" onClick=${() => setRules(user)}>Set rules<//>`}>
       <${Loaded} result=${useApi(path`users/${user}/rules`)}>${(rows) => html`<${Table} columns=${[...ruleColumns, editColumn]} rows=${rows} empty=${empty} />`}<//>
     <//>`;
 }
@@ -182,11 +194,11 @@ export function Rules() {
     roles.flatMap((role) => role.permissions.filter((p) => p.mqtt || p.acls).map((p) => ({ ...p, role: role.name })));
   return html`
     <${Page} title="Rules" description="A user may do what one of its rules allows and none denies, in every protocol."
-      actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => editRules()}>Set rules<//>`}>
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => setRules()}>Set rules<//>`}>
       <${List} url="rules" noun="users with rules" icon="shield" columns=${[userColumn, ...ruleColumns, editColumn]} rowKey=${(p) => `${p.vhost}\0${p.user}`} />
       <${Card} title="Rules of roles">
         <${Loaded} result=${useApi("roles", 30000)}>${(roles) => html`
-          <${Table} columns=${[roleColumn, ...ruleColumns]} rows=${ofRoles(roles)} empty=${html`<${Empty} icon="shield" title="No role has rules" />`} />`}
+          <${PagedTable} noun="rules of roles" columns=${[roleColumn, ...ruleColumns]} rows=${ofRoles(roles)} empty=${html`<${Empty} icon="shield" title="No role has rules" />`} />`}
         <//>
       <//>
     <//>`;

@@ -1,90 +1,110 @@
 // Users, their permissions, and tenants.
-import { accessChange, accessSubmitter, describeOwned } from "../access.js";
-import { path, request, session, useApi } from "../api.js";
+import { accessChange, accessSubmitter } from "../access.js";
+import { path, request, restoreSession, session, useApi } from "../api.js";
 import { Badge, Button, Card, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
-import { plural } from "../format.js";
-import { navigate } from "../state.js";
+import { confirmDiscard } from "../discard.js";
+import { knownTags } from "../fields.js";
+import { create, openEditor } from "../objects.js";
+import { defaultVhost, navigate } from "../state.js";
 import { RuleTest, UserAccess, UserRules } from "./rules.js";
 
 export function Tags({ tags }) {
-  return html`<span class="badges">${tags.map((tag) => html`<${Badge} tone=${tag === "administrator" ? "accent" : "neutral"}>${tag}<//>`)}</span>`;
+  return html`<span class="badges">${tags.map((tag) => html`<${Badge} tone=${tag === "administrator" ? "accent" : "neutral"}>${tag}${!knownTags.includes(tag) && " (no effect)"}<//>`)}</span>`;
 }
 
-/** Creates a user, or edits the given one. */
-function editUser(user) {
+/** Returns the field for the tags of a user or a role. note begins its help. */
+export const tagsField = (value, note) => ({
+  name: "tags",
+  label: "Tags",
+  type: "tags",
+  value,
+  placeholder: "management, policymaker, monitoring, administrator",
+  help: `${note} Any tag, even management, shows all names in the user’s tenants, whatever its permissions are: those of queues, topics and exchanges, binding keys and route templates.`,
+});
+
+const userFields = (user) => [
+  {
+    name: "password",
+    label: "Password",
+    type: "password",
+    help: user
+      ? "Leave empty to keep it. A new password logs the user out of the console, but its open client connections stay."
+      : "Without a password, the user needs a client certificate.",
+  },
+  tagsField(user?.tags, "The console needs one."),
+  {
+    name: "roles",
+    label: "Roles",
+    type: "list",
+    value: user?.roles,
+    help: "Comma-separated. The user also gets their permissions and tags.",
+  },
+];
+
+const userBody = ({ password, tags, roles }) => ({
+  tags,
+  roles,
+  ...(password ? { password } : { keep_password: true }),
+});
+
+function createUser() {
   const send = accessSubmitter();
   openForm({
-    title: user ? `Edit ${user.name}` : "Create a user",
-    action: user ? "Save" : "Create",
-    fields: [
-      !user && { name: "name", label: "Name", required: true },
-      {
-        name: "password",
-        label: "Password",
-        type: "password",
-        help: user
-          ? "Leave empty to keep it. A new password logs the user out of the console."
-          : "Without a password, the user needs a client certificate.",
-      },
-      {
-        name: "tags",
-        label: "Tags",
-        value: user?.tags.join(", "),
-        help: "Comma-separated. The console needs management, policymaker, monitoring or administrator.",
-      },
-      {
-        name: "roles",
-        label: "Roles",
-        value: user?.roles?.join(", "),
-        help: "Comma-separated. The user also gets their permissions and tags.",
-      },
-    ],
-    async submit({ name = user.name, password, tags, roles }) {
-      const url = path`users/${name}`;
-      if (!user && (await request("GET", url).catch(() => null))) throw new Error(`The user ${name} already exists.`);
-      const body = {
-        tags,
-        roles: roles
-          .split(",")
-          .map((role) => role.trim())
-          .filter(Boolean),
-      };
-      await send("PUT", url, password ? { ...body, password } : { ...body, keep_password: true });
-      if (!user) navigate("users", name);
-      return user ? `Saved ${name}.` : `Created ${name}. Grant permissions to give access.`;
+    title: "Create a user",
+    action: "Create",
+    fields: [{ name: "name", label: "Name", type: "name", required: true }, ...userFields()],
+    async submit({ name, ...values }) {
+      await create(path`users/${name}`, userBody(values), send);
+      const access = await request("GET", path`users/${name}/access`).catch(() => null);
+      const lacksAccess = access?.every((row) => row.resource === "tag");
+      navigate("users", name);
+      return lacksAccess ? `Created ${name}. Grant permissions to give access.` : `Created ${name}.`;
     },
   });
+}
+
+function editUser(name) {
+  const describeForm = (user, save) => ({
+    title: `Edit ${name}`,
+    text: name === session.get().name && "This is your own user.",
+    action: "Save",
+    fields: userFields(user),
+    async submit(values) {
+      await save(userBody(values), path`users/${name}`);
+      if (name !== session.get()?.name && session.get()) return `Saved ${name}.`;
+      await restoreSession();
+      return session.get() ? `Saved ${name}.` : `Saved ${name}. That has ended your login.`;
+    },
+  });
+  openEditor(path`users/${name}?columns=tags,roles`, describeForm, { send: accessSubmitter() });
 }
 
 function deleteUser({ name }) {
-  confirm({
+  confirmDiscard({
     title: `Delete ${name}?`,
-    async text() {
-      const owned = await request("GET", path`users/${name}/deletion`);
-      return [
-        name === session.get().name && "This is your own user.",
-        "The user’s connections are closed, and their permissions and MQTT sessions are deleted, with the messages stored for those sessions.",
-        describeOwned(owned),
-      ]
-        .filter(Boolean)
-        .join(" ");
-    },
+    text: name === session.get().name && "This is your own user.",
     action: "Delete",
-    done: `Deleted ${name}.`,
-    run: () => request("DELETE", path`users/${name}`).then(() => navigate("users")),
+    url: path`users/${name}`,
+    done: `Deleted ${name}`,
+    after: () => navigate("users"),
   });
+}
+
+/** Returns, for each user, the tenants that its own permissions and rules give it access to. */
+function tenantsByUser(permissions, rules) {
+  const allows = ({ mqtt, acls }) => [mqtt ?? [], acls ?? []].flat().some((rule) => rule.effect === "allow");
+  return Map.groupBy([...permissions, ...rules.filter(allows)], (p) => p.user);
 }
 
 export function Users() {
   const permissions = useApi("permissions?columns=user,vhost", 30000).data;
-  const rules = useApi("rules?columns=user,vhost", 30000).data;
-  const vhostsOf = (user) =>
-    new Set([...permissions, ...rules].filter((p) => p.user === user.name).map((p) => p.vhost));
+  const rules = useApi("rules", 30000).data;
+  const tenants = permissions && rules && tenantsByUser(permissions, rules);
   const access = (user) =>
-    permissions &&
-    rules &&
-    ([...vhostsOf(user)].join(", ") || html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
+    tenants &&
+    ([...new Set(tenants.get(user.name)?.map((p) => p.vhost))].join(", ") ||
+      html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
   const columns = [
     { title: "Name", sort: "name", cell: (u) => html`<${Link} to=${["users", u.name]}>${u.name}<//>` },
     { title: "Tags", cell: (u) => html`<${Tags} tags=${u.tags} />` },
@@ -97,7 +117,7 @@ export function Users() {
   ];
   return html`
     <${Page} title="Users" description="One set of users and permissions applies to all protocols."
-      actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => editUser()}>Create user<//>`}>
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${createUser}>Create user<//>`}>
       <${List} url="users?columns=name,tags,roles" noun="users" icon="shield" columns=${columns} />
     <//>`;
 }
@@ -118,30 +138,70 @@ const permissionKinds = {
   },
 };
 
+/** Edits the patterns of a user in a tenant, or sets new ones. The tenants that have some are in taken. */
+function editPatterns(user, vhost, taken) {
+  const urlIn = (tenant) => path`permissions/${tenant}/${user}`;
+  const send = accessSubmitter();
+  function describeForm(old, save) {
+    // Each tenant's form opens with that tenant's current patterns.
+    const onChange = (tenant) => (old || taken.includes(tenant)) && editPatterns(user, tenant, taken);
+    return {
+      ...patternsForm(permissionKinds.permissions, user, old, [{ ...vhostField(), value: vhost, onChange }]),
+      async submit({ vhost: tenant, ...body }) {
+        await (tenant === vhost ? save(body) : create(urlIn(tenant), body, send));
+        return "Saved the permissions.";
+      },
+    };
+  }
+  openEditor(urlIn(vhost), describeForm, { mayBeMissing: true, send });
+}
+
+function createTopicPatterns(user) {
+  const send = accessSubmitter();
+  const exchange = { name: "exchange", label: "Exchange", value: "amq.topic", required: true };
+  openForm({
+    ...patternsForm(permissionKinds["topic-permissions"], user, null, [vhostField(), exchange]),
+    async submit({ vhost, ...body }) {
+      await create(path`topic-permissions/${vhost}/${user}`, body, send);
+      return "Saved the permissions.";
+    },
+  });
+}
+
+function editTopicPatterns(user, { vhost, exchange }) {
+  function describeForm(all, save) {
+    const old = all.find((p) => p.exchange === exchange);
+    if (!old) throw new Error("It no longer exists.");
+    const field = { name: "exchange", label: "Exchange", value: exchange, readOnly: true };
+    return {
+      ...patternsForm(permissionKinds["topic-permissions"], user, old, [field]),
+      submit: (body) => save(body).then(() => "Saved the permissions."),
+    };
+  }
+  openEditor(path`topic-permissions/${vhost}/${user}`, describeForm, { send: accessSubmitter() });
+}
+
+/** Returns a form without its submit. first holds the fields before the patterns. */
+function patternsForm(kind, user, old, first) {
+  const patterns = Object.entries(kind.patterns).map(([name, label]) => ({ name, label, value: old?.[name] ?? "^$" }));
+  return {
+    title: `${kind.title} of ${user}${old ? ` in ${old.vhost}` : ""}`,
+    text: "For example, ^orders allows the names that begin with orders, and ^$ allows nothing.",
+    action: "Save",
+    fields: [...first, ...patterns],
+  };
+}
+
 function Permissions({ user, resource }) {
   const kind = permissionKinds[resource];
   const patterns = Object.entries(kind.patterns);
-  const edit = (old, send = accessSubmitter()) =>
-    openForm({
-      title: `${kind.title} of ${user}${old ? ` in ${old.vhost}` : ""}`,
-      text: "For example, ^orders allows the names that begin with orders, and ^$ allows nothing.",
-      action: "Save",
-      fields: [
-        !old && vhostField(),
-        kind.perExchange && {
-          name: "exchange",
-          label: "Exchange",
-          value: old?.exchange ?? "amq.topic",
-          readOnly: Boolean(old),
-          required: true,
-        },
-        ...patterns.map(([name, label]) => ({ name, label, value: old?.[name] ?? "^$" })),
-      ],
-      async submit({ vhost = old.vhost, ...body }) {
-        await send("PUT", path`${resource}/${vhost}/${user}`, body);
-        return "Saved the permissions.";
-      },
-    });
+  const result = useApi(path`users/${user}/${resource}`);
+  const taken = result.data?.map((p) => p.vhost) ?? [];
+  function edit(old) {
+    if (!kind.perExchange) editPatterns(user, old?.vhost ?? defaultVhost(), taken);
+    else if (old) editTopicPatterns(user, old);
+    else createTopicPatterns(user);
+  }
   const remove = (p) =>
     confirm({
       title: `Remove the ${kind.title.toLowerCase()} in ${p.vhost}?`,
@@ -165,7 +225,7 @@ function Permissions({ user, resource }) {
   ];
   return html`
     <${Card} title=${kind.title} note=${kind.note} actions=${html`<${Button} icon="plus" onClick=${() => edit()}>Set ${kind.title.toLowerCase()}<//>`}>
-      <${Loaded} result=${useApi(path`users/${user}/${resource}`)}>
+      <${Loaded} result=${result}>
         ${(rows) => rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} />`}
       <//>
     <//>`;
@@ -173,11 +233,11 @@ function Permissions({ user, resource }) {
 
 export function User({ args: [name] }) {
   const result = useApi(path`users/${name}?columns=name,tags,roles`);
-  const user = result.data;
+  const user = [401, 404].includes(result.error?.status) ? null : result.data;
   const actions =
     user &&
     html`
-    <${Button} onClick=${() => editUser(user)}>Edit user<//>
+    <${Button} onClick=${() => editUser(name)}>Edit user<//>
     <${Button} icon="trash" onClick=${() => deleteUser(user)}>Delete<//>`;
   return html`
     <${Page} title=${name} parent=${["Users", "users"]} badges=${user && html`<${Tags} tags=${user.tags} />`} actions=${actions}>
@@ -196,28 +256,23 @@ function createVirtualHost() {
     text: "You get full permissions in it.",
     action: "Create",
     fields: [
-      { name: "name", label: "Name", required: true },
+      { name: "name", label: "Name", type: "name", required: true },
       { name: "description", label: "Description" },
     ],
     async submit({ name, description }) {
-      await request("PUT", path`vhosts/${name}`, { body: { description } });
+      await create(path`vhosts/${name}`, { description });
       return `Created ${name}.`;
     },
   });
 }
 
-function deleteVirtualHost({ name, messages }) {
-  openForm({
+function deleteVirtualHost({ name }) {
+  confirmDiscard({
     title: `Delete ${name}?`,
-    text: `All of its queues (${plural(messages, "message")}), topics with every record, consumer groups, exchanges, routes, policies, permissions, sessions, and retained and delayed messages will be deleted. This cannot be undone.`,
     action: "Delete",
-    danger: true,
-    fields: [{ name: "typed", label: "Type the name to confirm", required: true }],
-    async submit({ typed }) {
-      if (typed !== name) throw new Error("The name does not match.");
-      await request("DELETE", path`vhosts/${name}`);
-      return `Deleted ${name}.`;
-    },
+    url: path`vhosts/${name}`,
+    done: `Deleted ${name}`,
+    typed: name,
   });
 }
 
