@@ -99,7 +99,7 @@ func (t *campaignTransport) beginRound(req *raft.RequestPreVoteRequest) {
 // abandons a pre-vote after a timeout.
 func (t *campaignTransport) firstPause() time.Duration {
 	timeout, turn := t.g.cfg.Timing.Heartbeat, time.Duration(t.turn())
-	distant := min(turn*2*t.g.longestRoundTrip(), timeout/2)
+	distant := min(turn*2*t.g.RoundTrip(), timeout/2)
 	return max(turn*timeout/turnDivisor, distant)
 }
 

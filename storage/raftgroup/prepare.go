@@ -18,29 +18,22 @@ const (
 	leaderConnections = 3
 
 	// barrierWait limits the wait for a new leader's first barrier, and barrierPause is the time between two looks.
-	barrierWait  = 5 * time.Millisecond
+	barrierWait  = 20 * time.Millisecond
 	barrierPause = 100 * time.Microsecond
 )
 
-// PrepareElection opens the connections over which this replica would campaign and lead, unless they are open. It also
-// measures the round trip to the voter, by which candidates space their turns. It blocks until the voter has answered.
+// PrepareElection opens the connections over which this replica would campaign and lead, unless they are open. Its calls
+// also measure RoundTrip, by which candidates space their turns. It blocks until the voter has answered.
 func (g *Group) PrepareElection(voter Server) error {
 	// The first round finds the connections to an earlier process of the voter, which fail only when they are used.
-	_ = g.greetOnAllConnections(voter)
-	if err := g.greetOnAllConnections(voter); err != nil {
+	// The second replaces them, and the third is then timed without a dial.
+	var err error
+	for range 3 {
+		err = g.greetOnAllConnections(voter)
+	}
+	if err != nil {
 		return fmt.Errorf("raftgroup: connect to %s: %w", voter.ID, err)
 	}
-
-	// The faster of two calls is less likely to have waited for a processor.
-	var took [2]time.Duration
-	for i := range took {
-		begin := time.Now()
-		if err := g.greet(voter); err != nil {
-			return fmt.Errorf("raftgroup: call %s: %w", voter.ID, err)
-		}
-		took[i] = time.Since(begin)
-	}
-	g.voterRoundTrips.Store(voter.ID, min(took[0], took[1]))
 	return nil
 }
 
@@ -60,16 +53,6 @@ func (g *Group) greet(voter Server) error {
 	poll := &raft.RequestPreVoteRequest{RPCHeader: g.header(g.inbound)}
 	poll.Addr = nil // see preparePoll
 	return g.inbound.RequestPreVote(raft.ServerID(voter.ID), raft.ServerAddress(voter.Address), poll, &raft.RequestPreVoteResponse{})
-}
-
-// longestRoundTrip returns the longest time that PrepareElection has measured to a current voter, or 0.
-func (g *Group) longestRoundTrip() (longest time.Duration) {
-	for _, voter := range g.voters() {
-		if took, ok := g.voterRoundTrips.Load(voter.ID); ok {
-			longest = max(longest, took.(time.Duration))
-		}
-	}
-	return longest
 }
 
 // addFirstBarrier adds the barrier of lead to an append that ends with a new leader's first entry. The barrier is

@@ -157,7 +157,12 @@ func (gt *groupTransport) RequestPreVote(
 	req *raft.RequestPreVoteRequest,
 	resp *raft.RequestPreVoteResponse,
 ) error {
-	return gt.NetworkTransport.RequestPreVote(id, gt.target(id, addr), req, resp)
+	sent := time.Now()
+	err := gt.NetworkTransport.RequestPreVote(id, gt.target(id, addr), req, resp)
+	if err == nil {
+		gt.times.observePreVote(id, sent, time.Now())
+	}
+	return err
 }
 
 // InstallSnapshot implements raft.Transport.

@@ -22,7 +22,7 @@ const (
 )
 
 // roundTrips estimates the network's round-trip time to each peer of a group, mostly from heartbeats.
-// An estimate is 0 until it has all its samples. The zero value is ready to use, and is safe for
+// An estimate is 0 until it has all its samples, or one from a pre-vote. The zero value is ready to use, and is safe for
 // concurrent use.
 type roundTrips struct {
 	quorum atomic.Int64 // see groupTransport.RoundTrip
@@ -41,6 +41,16 @@ func (p *peerSamples) fastest() time.Duration { return slices.Min(p.took[:]) }
 
 // observe records the times of a request and of its response.
 func (r *roundTrips) observe(id raft.ServerID, sent, answered time.Time) {
+	r.record(id, sent, answered, false)
+}
+
+// observePreVote is like observe. A pre-vote waits for no disk, so one is enough for a peer without recent samples.
+// A new leader thus knows the distance from its first entry on.
+func (r *roundTrips) observePreVote(id raft.ServerID, sent, answered time.Time) {
+	r.record(id, sent, answered, true)
+}
+
+func (r *roundTrips) record(id raft.ServerID, sent, answered time.Time, suffices bool) {
 	if IsStandby(string(id)) {
 		return // no quorum includes it
 	}
@@ -55,6 +65,11 @@ func (r *roundTrips) observe(id raft.ServerID, sent, answered time.Time) {
 		r.peers[id] = new(peerSamples)
 	}
 	p := r.peers[id]
+	if suffices && answered.Sub(p.answered) > roundTripAge {
+		for i := range p.took {
+			p.took[i] = answered.Sub(sent)
+		}
+	}
 	p.took[p.next] = answered.Sub(sent)
 	p.next = (p.next + 1) % roundTripSamples
 	p.answered = answered

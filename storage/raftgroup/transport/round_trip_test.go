@@ -45,6 +45,23 @@ func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
 	want("after one fast response", ms, nearAppends)
 }
 
+func TestOnePreVoteGivesAnEstimate(t *testing.T) {
+	var times roundTrips
+	now := time.Unix(1000, 0)
+	for _, step := range []struct{ after, took, want time.Duration }{
+		{took: 400 * time.Millisecond, want: 400 * time.Millisecond}, // with the dial
+		{after: time.Second, took: 100 * time.Millisecond, want: 100 * time.Millisecond},
+		{after: time.Second, took: 300 * time.Millisecond, want: 100 * time.Millisecond},
+		{after: time.Minute, took: 200 * time.Millisecond, want: 200 * time.Millisecond},
+	} {
+		now = now.Add(step.after)
+		times.observePreVote("a", now, now.Add(step.took))
+		if got := time.Duration(times.quorum.Load()); got != step.want {
+			t.Errorf("after a pre-vote of %v: got %v, want %v", step.took, got, step.want)
+		}
+	}
+}
+
 func TestOnlyASlowFollowerGetsOneAppendAtATime(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
