@@ -60,6 +60,8 @@ type Death struct {
 	// Moved reports that a move, a shovel or a route has published the record since this and all
 	// older entries were made.
 	Moved bool `json:"moved,omitempty"`
+	// DefaultLimit reports that the latest such death was at a delivery limit that nobody had set.
+	DefaultLimit bool `json:"default_limit,omitempty"`
 }
 
 // MaxDeaths and MaxDeathBytes bound the x-death history. The oldest entries are dropped
@@ -98,6 +100,7 @@ func AddDeath(list []Death, d Death) []Death {
 		if old.Queue == d.Queue && old.Reason == d.Reason {
 			moved, old.Moved = old.Moved, false // the next entry takes over the mark
 			old.Count++
+			old.DefaultLimit = d.DefaultLimit
 			d = old
 			continue
 		}
@@ -121,9 +124,13 @@ func AddDeath(list []Death, d Death) []Death {
 // DeathCycle reports whether routing to queue would form a dead-letter cycle: the record
 // came from there, and has been neither rejected by a consumer nor moved since. A truncated
 // history that might hide a cycle counts as one.
+//
+// The default delivery limit must discard nothing, so a death at that limit counts like a rejection. The exception is a
+// dead letter to its own queue, which would be delivered again at once; its record returns with a delay instead.
 func DeathCycle(list []Death, queue string) bool {
-	for _, d := range list {
-		if d.Reason == DiedRejected || d.Moved {
+	for i, d := range list {
+		returnsAtOnce := i == 0 && d.Queue == queue
+		if d.Reason == DiedRejected || d.Moved || (d.DefaultLimit && !returnsAtOnce) {
 			return false
 		}
 		if d.Queue == queue || d.Truncated {

@@ -63,6 +63,31 @@ func TestDefaultLimitKeepsJobsThroughAnOutage(t *testing.T) {
 	})
 }
 
+func TestDefaultLimitKeepsJobsOnTheirWayThroughARetryQueue(t *testing.T) {
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		const jobs, laps = 20, 3
+		s.declare("work", quorum(amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "retries"}))
+		s.declare("retries", expiringTo("", "work"))
+		s.publish("", "work", jobs, nil)
+
+		done := map[string]bool{}
+		s.work("work", jobs, func(d amqp.Delivery) bool {
+			deaths, _ := d.Headers["x-death"].([]any)
+			if len(deaths) > 0 && deaths[0].(amqp.Table)["count"] == int64(laps) {
+				done[string(d.Body)] = true
+				harness.Must(t, d.Ack(false))
+			} else {
+				harness.Must(t, d.Nack(false, true))
+			}
+			return len(done) < jobs
+		})
+
+		if got := s.discards("dead_letter_failed"); got != 0 {
+			t.Errorf("got %d discards, want none", got)
+		}
+	})
+}
+
 func TestLimitGivesMessagesUpAsTheUserAsked(t *testing.T) {
 	onOneNodeAndThree(t, func(t *testing.T, s *site) {
 		s.declare("failed", nil)
