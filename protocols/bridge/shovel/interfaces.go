@@ -45,6 +45,14 @@ type Queue interface {
 	Alone() bool
 }
 
+// Crashing is a Source at another broker that may fail while it converts a message.
+type Crashing interface {
+	Source
+	// Crashed reports whether the broker has ended the connection for an internal error that it does not explain.
+	// It may be called once, after Close.
+	Crashed() bool
+}
+
 // Limited is a Source that takes messages from a queue ahead of Receive.
 type Limited interface {
 	Source

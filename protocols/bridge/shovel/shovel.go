@@ -44,8 +44,9 @@ type shovelTask struct {
 	origins                    map[string]*Spec     // of a redrive; see originsOf
 	issued                     *issuedIDs           // nil unless a webhook reads a queue or session of another broker
 	reader                     *topology.Client     // see restrictedReader
-	checksExpiry               bool                 // false for a log, whose expired records are copied too
-	omitsAppendTime            bool                 // the latest Settings has left out LogAppendTime
+	crashes                    crashLoop
+	checksExpiry               bool // false for a log, whose expired records are copied too
+	omitsAppendTime            bool // the latest Settings has left out LogAppendTime
 
 	saveMu  sync.Mutex    // held while the progress is stored, so that an older one cannot follow a newer one
 	counted chan struct{} // signaled when saveCounts has something to store
@@ -220,6 +221,10 @@ func (t *shovelTask) OpenTarget(ctx context.Context) (Target, error) {
 
 // OpenSource implements Task.
 func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) {
+	if err := t.crashes.check(); err != nil {
+		return nil, fmt.Errorf("source: %w", err)
+	}
+
 	e := &t.spec.Source
 	if t.spec.Filter != nil {
 		t.filter, err = predicate.Compile(*t.spec.Filter)
@@ -240,6 +245,7 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
+	t.crashes.watch(source)
 	if q, ok := source.(Queue); ok && q.Alone() != t.progress.Alone {
 		t.update(func() { t.progress.Alone = q.Alone() })
 		if err := t.save(ctx); err != nil {
