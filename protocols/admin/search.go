@@ -127,6 +127,9 @@ func parsePredicate(given api.Conditions) (spec predicate.Spec, err error) {
 		return spec, err
 	}
 	spec.Until, err = timeParameter("until", given.Until)
+	if given.Until != "" {
+		spec.Until = max(spec.Until, 1) // 0 would be no bound
+	}
 	return spec, err
 }
 

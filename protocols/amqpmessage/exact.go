@@ -3,6 +3,7 @@ package amqpmessage
 import (
 	"encoding/json"
 	"reflect"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -107,7 +108,43 @@ func ExactOf(v *kernel.View, topic string) Exact {
 		return exact
 	}
 	if table, err := fieldtable.Read(r.Properties.Headers); err == nil {
-		exact.AddHeaders(fieldtable.ObjectOf(table), table)
+		shown := fieldtable.ObjectOf(table)
+		exact.AddHeaders(shown, table)
+		exact.addRepeated(shown, v)
 	}
 	return exact
+}
+
+// addRepeated records all values of the headers that an MQTT or Kafka publisher has repeated. AMQP shows only the first.
+func (e Exact) addRepeated(shown map[string]any, v *kernel.View) {
+	originals := make(map[string][]any, len(shown))
+	for headers := v.Headers(); ; {
+		stored, value, ok := headers.Next()
+		if !ok {
+			break
+		}
+
+		name := string(stored)
+		if v.IsBrokerEncoded() {
+			name = strings.TrimPrefix(name, kernel.HeaderUser)
+		}
+		originals[name] = append(originals[name], OriginalOf(value))
+	}
+
+	for name, value := range shown {
+		if len(originals[name]) > 1 {
+			e.Add(ExactHeader+name, value, originals[name]...)
+		}
+	}
+}
+
+// OriginalOf returns the value of a record's header as the value of a fieldtable.Field. The result may alias value.
+func OriginalOf(value []byte) any {
+	switch {
+	case value == nil:
+		return nil
+	case utf8.Valid(value):
+		return string(value)
+	}
+	return value
 }

@@ -153,15 +153,7 @@ func messageOfKafka(r *kgo.Record) *Message {
 	}
 	for _, h := range r.Headers {
 		m.Headers[h.Key] = string(h.Value)
-		field := fieldtable.Field{Name: h.Key}
-		switch {
-		case h.Value == nil:
-		case utf8.Valid(h.Value):
-			field.Value = string(h.Value)
-		default:
-			field.Value = h.Value
-		}
-		m.fields = append(m.fields, field)
+		m.fields = append(m.fields, fieldtable.Field{Name: h.Key, Value: amqpmessage.OriginalOf(h.Value)})
 	}
 	return m
 }

@@ -43,9 +43,10 @@ func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, ou
 		line := input.advanceTo(decoder.InputOffset() - int64(len(text)))
 		m, err := parseExported(text, protocol, to)
 		if err != nil {
-			return fmt.Errorf("line %d: %w", line, err)
+			return atLine(line, err)
 		}
 
+		m.line = line
 		select {
 		case out <- m:
 		case <-ctx.Done():

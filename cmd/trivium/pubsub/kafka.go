@@ -26,6 +26,7 @@ func kafkaTopic(name string) string {
 
 func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, error) {
 	opts = append(opts, kgo.SeedBrokers(s.Address), kgo.ClientID(s.clientName()), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), // an export must not have the records of aborted transactions
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }))
 	if s.User != "" {
 		opts = append(opts, kgo.SASL(plain.Auth{User: s.login(), Pass: s.Password}.AsMechanism()))

@@ -21,7 +21,7 @@ func subscribeKafkaPeriod(ctx context.Context, s *Server, from *Source, handle f
 
 	topic, admin := kafkaTopic(from.Name), kadm.NewClient(c)
 	starts, startErr := admin.ListOffsetsAfterMilli(ctx, max(from.Since.UnixMilli(), 0), topic)
-	ends, endErr := admin.ListEndOffsets(ctx, topic)
+	ends, endErr := admin.ListCommittedOffsets(ctx, topic)
 	if err := cmp.Or(startErr, endErr, starts.Error(), ends.Error()); err != nil {
 		return fmt.Errorf("topic %q: %w", from.Name, err)
 	}

@@ -55,6 +55,9 @@ func parseExported(text []byte, protocol string, to *Target) (m Outgoing, err er
 	if err := cmp.Or(e.setProperties(&m), e.setKey(&m), e.setHeaders(&m)); err != nil {
 		return m, err
 	}
+	if m.key == nil && e.Protocol == "" && valueOf(e.Exchange) == kernel.ExchangeTopic && e.MQTTTopic != "" {
+		m.key = &e.MQTTTopic // a delivery over AMQP does not show a record key that is the topic
+	}
 	m.isTombstone = (m.isTombstone || e.Tombstone) && len(m.Payload) == 0
 
 	switch protocol {

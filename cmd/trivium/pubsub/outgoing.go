@@ -20,6 +20,7 @@ import (
 type Outgoing struct {
 	Payload []byte
 
+	line        int     // of the input; 0 if it is not known
 	name        string  // the routing key or MQTT topic, if Target.Name is empty
 	key         *string // of the record; nil leaves it to the protocol
 	headers     fieldtable.Table

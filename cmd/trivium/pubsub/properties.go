@@ -174,7 +174,7 @@ func fieldOf(value any) any {
 // amqpTable reverses fieldsOf. Of several fields with one name, the last wins.
 func amqpTable(fields fieldtable.Table) amqp.Table {
 	table := make(amqp.Table, len(fields))
-	for _, f := range fields {
+	for _, f := range slices.Backward(fields) { // of a repeated header, AMQP consumers get the first
 		table[f.Name] = amqpValue(f.Value)
 	}
 	return table

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -61,6 +62,43 @@ func TestLoadOverMQTTKeepsEachTopic(t *testing.T) {
 
 	s.expectPayloads("one one", "log", "--mqtt-topic", "v1.0/a", "--header", "content-type=text/plain")
 	s.expectPayloads("two two", "log", "--mqtt-topic", "v1.0/b", "--header", "unit=kWh")
+}
+
+func TestExportHasRepeatedHeadersAndNoAbortedRecords(t *testing.T) {
+	s := start(t)
+	s.run("", "topic", "create", "from", "--partitions", "1")
+	headers := []kgo.RecordHeader{{Key: "z", Value: []byte("1")}, {Key: "z", Value: []byte("\xfe")}}
+	producer := s.DialKafka(t, kgo.TransactionalID("producer"))
+	for _, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+		harness.Must(t, producer.BeginTransaction())
+		r := &kgo.Record{Topic: "from", Value: fmt.Append(nil, end), Headers: headers}
+		harness.Must(t, producer.ProduceSync(t.Context(), r).FirstErr())
+		harness.Must(t, producer.EndTransaction(t.Context(), end))
+	}
+
+	for target, export := range map[string]string{
+		"searched": s.export("from"),
+		"fetched":  s.run("", "sub", "-p", "kafka", "from", "--until", "0s", "-o", "json"),
+	} {
+		s.run(export, "pub", "--json", "-p", "kafka", target)
+
+		s.expectPayloads("true", target)
+		records, err := harness.Records(t.Context(), s.DialKafka(t, kgo.ConsumeTopics(target)), 1)
+		harness.Must(t, err)
+		got := slices.DeleteFunc(records[0].Headers, func(h kgo.RecordHeader) bool { return h.Key != "z" })
+		if !reflect.DeepEqual(got, headers) {
+			t.Errorf("%s: got the headers %q, want %q", target, got, headers)
+		}
+	}
+}
+
+func TestLoadNamesTheLineThatTheBrokerRefuses(t *testing.T) {
+	s := start(t, "q")
+	s.bind("q", "amq.direct", "bound")
+	const routed, unroutable = `{"routing_key":"bound","payload":"a"}`, `{"routing_key":"other","payload":"b"}`
+
+	s.expect(false, routed+"\n"+unroutable+"\n"+routed, "pub --json --exchange amq.direct",
+		"after 1 confirmed", "line 2: no queue is bound", "some may be stored")
 }
 
 // generator draws the parts of messages.
@@ -180,11 +218,11 @@ func TestRandomMessagesComeBackEqual(t *testing.T) {
 	for _, queue := range []string{"replayed", "searched", "drained", "fetched"} {
 		for i, got := range s.read(queue, count) {
 			want := originals[i]
-			isFromKafka := i%protocols == protocols-1
+			isFromMQTT, isFromKafka := i%protocols == protocols-2, i%protocols == protocols-1
 			switch {
 			case queue == "fetched" && !isFromKafka: // a Kafka producer cannot set the types and properties of AMQP
 				got.delivery = want.delivery
-			case queue == "drained" && !isFromKafka, queue == "searched" && string(want.key) == "from": // it had no key of its own
+			case queue == "drained" && !isFromKafka && !isFromMQTT, queue == "searched" && string(want.key) == "from": // it had no key of its own
 				got.key = want.key
 			}
 			if want.value == nil && (queue == "searched" || queue == "drained") { // over AMQP, a tombstone is a header
