@@ -7,8 +7,7 @@ import { downloadBackup, takeBackup, verifyBackup } from "./backup-actions.js";
 const started = (run) => `${dateTime(Date.parse(run.started_at))} on node ${run.node}`;
 
 function facts({ bucket, interval_seconds, keep, next_at, running, last_success: success, last_failure: failure }) {
-  if (!bucket)
-    return [["Schedule", "None. This node has no object store, so take backups here or with trivium backup."]];
+  if (!bucket) return [["Schedule", "None. This node has no object store."]];
   const recovered = success && failure && Date.parse(success.started_at) > Date.parse(failure.started_at);
   return [
     ["Schedule", `${interval_seconds ? `Every ${duration(interval_seconds * 1000)}` : "None"}, keeping ${keep}`],
@@ -55,7 +54,7 @@ export function Backups() {
     <${Button} icon="download" onClick=${downloadBackup}>Download backup<//>
     <${Button} onClick=${() => takeBackup(result.data)}>Take backup<//>`;
   const note =
-    "Only backups in the object store are listed. Check a directory or a download with trivium restore --check --from, on the machine that has it.";
+    "Take a backup here or with trivium backup. Only those in the object store are listed. Check a directory or a download with trivium restore --check --from, on the machine that has it.";
   return html`
     <${Card} title="Backups" note=${note} actions=${actions}>
       <${Loaded} result=${result}>${(status) => html`<${Facts} items=${facts(status)} />`}<//>
