@@ -139,7 +139,7 @@ async function whereTheRoutingKeyGoes(channel) {
   await link("events.log").click();
   await link("Settings").click();
   await button("Edit settings").click();
-  await field("retention.ms").fill("3600000");
+  await field("retention.ms").fill("1h");
   await screenshot("topic-settings-form");
   await button("Save").click();
   await page.getByText("retention: 1h").waitFor();

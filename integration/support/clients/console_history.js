@@ -139,7 +139,7 @@ async function queueWithNamedFields(page) {
   await field("Maximum messages").fill("100");
   await field("Send dead letters to").selectOption("A queue");
   await field("Dead-letter queue").fill("mail.dead");
-  await field("Retry delay in seconds").fill("2");
+  await field("Retry delay").fill("2s");
   await field("Retries before a dead letter").fill("3");
   await checkAccessibility(page, "new-queue");
   await button(page.getByRole("dialog"), "Create").click();

@@ -143,7 +143,7 @@ export async function request(method, url, options = {}) {
     if (error.kind === "login_required") session.set(null);
     throw error;
   }
-  if (method !== "GET") refresh();
+  if (method !== "GET" && !url.includes("dry_run")) refresh();
   noteMissing(signal, response.headers);
   onHeaders?.(response.headers);
   const warning = response.headers.get("X-Warning");

@@ -97,6 +97,7 @@ function FormDialog({ form }) {
   useLayoutEffect(() => {
     if (loads) text().then(setLoaded, (error) => setLoaded(`Failed to find out what this would do: ${error.message}`));
   }, []);
+  const shownText = loads ? (loaded ?? waiting) : text;
   const shown = fields.filter((field) => field.when?.(values) ?? true);
 
   function close() {
@@ -149,7 +150,7 @@ function FormDialog({ form }) {
           <h2 id="dialog-title">${title}</h2>
           ${tenant && html`<p class="dialog-tenant">Tenant <strong>${tenant}</strong></p>`}
         </div>
-        ${text && html`<p>${loads ? (loaded ?? waiting) : text}</p>`}
+        ${text && html`<div class="stack">${typeof shownText === "string" ? html`<p>${shownText}</p>` : shownText}</div>`}
         ${sectionsOf(shown).map(({ title, members }) =>
           title
             ? html`<fieldset key=${title}><legend>${title}</legend>${members.map(input)}</fieldset>`

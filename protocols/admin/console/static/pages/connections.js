@@ -34,6 +34,7 @@ function ProtocolVersion({ connection: c }) {
 function close(c) {
   confirm({
     title: "Close the connection?",
+    tenant: c.vhost,
     text: `The client at ${c.peer_host}:${c.peer_port} is disconnected, and its unacknowledged messages are redelivered. It may reconnect.`,
     action: "Close connection",
     done: "Closed the connection.",

@@ -3,9 +3,8 @@ import { hasRole, path, request } from "../api.js";
 import { Alert, Card, Facts, Link, html } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { retention } from "../format.js";
+import { create } from "../objects.js";
 import { useAllowed } from "../permissions.js";
-
-const dayMs = 86400e3;
 
 function turnOn(url, name) {
   openForm({
@@ -16,17 +15,21 @@ function turnOn(url, name) {
       {
         name: "topic",
         label: "Topic",
+        type: "name",
         value: `${name}.log`,
         required: true,
         help: "It is created if it does not exist.",
       },
       { name: "partitions", label: "Partitions", type: "number", placeholder: "1" },
-      { name: "days", label: "Retention in days", type: "number", placeholder: "7" },
+      { name: "retention_ms", label: "Retention", type: "duration", unlimited: true, placeholder: "7d" },
       hasRole("administrator") && { name: "user", label: "Run as", help: "A local user. Leave empty to use your own." },
     ],
-    async submit({ topic, partitions, days, user }, guard) {
-      await request("PUT", guard(url), {
-        body: { topic, user, partitions: partitions || undefined, retention_ms: days ? days * dayMs : undefined },
+    async submit({ topic, partitions, retention_ms, user }, guard) {
+      await create(guard(url), {
+        topic,
+        user,
+        partitions: partitions || undefined,
+        retention_ms: retention_ms ?? undefined,
       });
       return `Logging ${name} to ${topic}.`;
     },

@@ -20,8 +20,10 @@ import {
   vhostColumn,
 } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
+import { confirmDiscard } from "../discard.js";
 import { exchangeID } from "../flow/model.js";
 import { count, rate } from "../format.js";
+import { create } from "../objects.js";
 import { Allowed, AllowedToCreate } from "../permissions.js";
 import { href, inSelectedVhost, navigate, route } from "../state.js";
 import { ExchangeLog } from "./exchange-log.js";
@@ -38,6 +40,7 @@ const pageOf = (type) => (type === "queue" ? "queues" : "exchanges");
 function addBinding({ vhost, queue, exchange }) {
   openForm({
     title: "Add a binding",
+    tenant: vhost,
     action: "Bind",
     fields: [
       { name: "source", label: "From exchange", value: exchange, readOnly: Boolean(exchange), required: true },
@@ -63,6 +66,7 @@ function addBinding({ vhost, queue, exchange }) {
 function unbind(b) {
   confirm({
     title: "Remove the binding?",
+    tenant: b.vhost,
     text: `${b.destination} will no longer receive messages from ${b.source}${b.routing_key && ` with the key ${b.routing_key}`}.`,
     action: "Unbind",
     done: "Removed the binding.",
@@ -116,7 +120,7 @@ async function createExchange() {
     title: "Create an exchange",
     action: "Create",
     fields: [
-      { name: "name", label: "Name", required: true },
+      { name: "name", label: "Name", type: "name", required: true },
       vhostField(),
       { name: "type", label: "Type", options: Object.fromEntries(types.map((type) => [type, type])) },
       { name: "durable", label: "Durable", type: "checkbox", value: true },
@@ -125,7 +129,7 @@ async function createExchange() {
       { name: "arguments", label: "Arguments", type: "json", placeholder: '{"alternate-exchange": "unrouted"}' },
     ],
     async submit({ name, vhost, ...body }) {
-      await request("PUT", path`exchanges/${vhost}/${name}`, { body });
+      await create(path`exchanges/${vhost}/${name}`, body);
       return `Created exchange ${name}.`;
     },
   });
@@ -166,14 +170,13 @@ export function Exchange({ args: [vhost, name] }) {
   const url = path`exchanges/${vhost}/${name}`;
   const result = useApi(url);
   const remove = () =>
-    confirm({
+    confirmDiscard({
       title: `Delete ${name}?`,
-      text:
-        "Its bindings are deleted too, and publishing to it will fail." +
-        (result.data.type === "x-delayed-message" ? " The delayed messages that wait in it are discarded." : ""),
+      vhost,
       action: "Delete",
-      done: `Deleted ${name}.`,
-      run: () => request("DELETE", url).then(() => navigate("exchanges")),
+      url,
+      done: `Deleted ${name}`,
+      after: () => navigate("exchanges"),
     });
   const actions =
     result.data &&

@@ -1,18 +1,32 @@
 // Search of all queues and topics of a tenant, with what became of each copy of a message.
 import { useState } from "../lib/preact-hooks.js";
 import { path } from "../api.js";
-import { Alert, Badge, Button, Card, Empty, Icon, Link, Muted, Page, Protocol, html } from "../components.js";
+import {
+  Alert,
+  Badge,
+  Button,
+  Card,
+  Empty,
+  Icon,
+  Link,
+  Muted,
+  Page,
+  Protocol,
+  TenantChoice,
+  html,
+} from "../components.js";
 import { count, dateTime, plural } from "../format.js";
-import { defaultVhost } from "../state.js";
+import { usePageTenant, vhosts } from "../state.js";
 import { deathReason } from "./deaths.js";
 import { preview } from "../payload/viewer.js";
-import { MessageDetails } from "./messages.js";
-import { SearchForm, useSearch } from "./search.js";
+import { MessageDetails, settledOrDead } from "./messages.js";
+import { SearchError, SearchForm, useSearch } from "./search.js";
 
 const inputs = [
   { name: "message_id", label: "Message ID" },
   { name: "correlation_id", label: "Correlation ID" },
   { name: "key", label: "Key", placeholder: "Record or routing key" },
+  { name: "field", label: "JSON field", placeholder: "order.id=4711" },
   { name: "traceparent", label: "Trace", placeholder: "traceparent or trace ID" },
   { name: "since", label: "Arrived from", type: "datetime-local" },
   { name: "until", label: "Arrived until", type: "datetime-local" },
@@ -55,12 +69,21 @@ function Place({ vhost, copy: { kind, name, topic_kind } }) {
     : html`<span class="name">${name}</span>`;
 }
 
-/** Returns the dead letter that a group made of a copy, unless it was not found or could be that of an identical message. */
-function deadLetterOf(copy, group, copies) {
-  const settled = (m) =>
-    m.fingerprint === copy.fingerprint && m.groups.some((g) => g.name === group.name && g.state === "settled");
-  if (group.state !== "settled" || copies.some((m) => m !== copy && settled(m))) return undefined;
-  return copies.find(({ dead_letter: d }) => d?.queue === group.name && d.fingerprint === copy.fingerprint);
+/**
+ * Returns {letter} with the dead letter that a group made of a copy, or {state} with the state to show. isWhole says that
+ * the search would have found that dead letter.
+ */
+function outcomeOf(copy, group, copies, isWhole) {
+  if (group.state !== "settled") return { state: states[group.state] };
+
+  const letter = copies.find(({ dead_letter: d }) => d?.queue === group.name && d.fingerprint === copy.fingerprint);
+  if (!letter) return { state: group.may_be_dead_lettered && !isWhole ? settledOrDead : states.settled };
+
+  const isSettledTwin = (m) =>
+    m !== copy &&
+    m.fingerprint === copy.fingerprint &&
+    m.groups.some((g) => g.name === group.name && g.state === "settled");
+  return copies.some(isSettledTwin) ? { state: settledOrDead } : { letter };
 }
 
 function Consumer({ group: { state, consumer: c } }) {
@@ -70,9 +93,8 @@ function Consumer({ group: { state, consumer: c } }) {
     <${Muted}>${[c.user_provided_name, c.user, c.peer_host].filter(Boolean).join(" · ")}<//>`;
 }
 
-function GroupRow({ vhost, group: g, letter }) {
+function GroupRow({ vhost, group: g, letter, state }) {
   const page = { share: "queues", kafka: "groups", session: "sessions" }[g.kind];
-  const state = states[g.state];
   const notes = [
     g.filter && `subscribed to ${g.filter}`,
     g.offline && "offline",
@@ -96,7 +118,7 @@ function GroupRow({ vhost, group: g, letter }) {
     </tr>`;
 }
 
-function Copy({ vhost, copy: m, copies }) {
+function Copy({ vhost, copy: m, copies, isWhole }) {
   const [open, setOpen] = useState(false);
   const origin = m.dead_letter
     ? html`<${Badge} tone="bad">Dead letter<//><span>from ${m.dead_letter.queue}</span><${Muted}>${deathReason(m.dead_letter.reason)}<//>`
@@ -113,7 +135,7 @@ function Copy({ vhost, copy: m, copies }) {
       ${open && html`<div class="details"><${MessageDetails} message=${m} /></div>`}
       <table class="table">
         <tbody>
-          ${m.groups.map((g) => html`<${GroupRow} vhost=${vhost} group=${g} letter=${deadLetterOf(m, g, copies)} />`)}
+          ${m.groups.map((g) => html`<${GroupRow} vhost=${vhost} group=${g} ...${outcomeOf(m, g, copies, isWhole)} />`)}
           ${m.due && html`<tr><td><${Muted}>Not delivered yet<//></td><td><span class="badges"><${Badge} tone="warn">Waiting<//><span>until ${dateTime(m.due)}</span></span></td></tr>`}
           ${
             !m.due &&
@@ -137,15 +159,18 @@ function Progress({ search: { messages, position = 0, total, scanned, running, d
 }
 
 export function Find() {
-  const vhost = defaultVhost();
-  const [search, run, stop] = useSearch(path`find/${vhost}`);
+  const vhost = usePageTenant();
+  const { search, restart, resume, stop } = useSearch(path`find/${vhost}`, inputs);
   const copies = search?.messages.toSorted((a, b) => a.arrived - b.arrived) ?? [];
   const skipped = search?.skipped ?? [];
+  const isWhole = search?.done && skipped.length === 0 && search.denied === 0 && !search.conditions.until;
   return html`
-    <${Page} title="Find a message" description="Searches all queues and topics that you may read in tenant ${vhost}. Nothing is consumed.">
+    <${Page} title="Find a message" description="Searches all queues and topics that you may read in tenant ${vhost}. Nothing is consumed."
+      actions=${html`<${TenantChoice} vhost=${vhost} />`}>
       <${Card}>
-        <div class="find"><${SearchForm} inputs=${inputs} run=${run} /></div>
-        ${search?.error && html`<${Alert}>${search.error.message}<//>`}
+        <div class="find"><${SearchForm} inputs=${inputs} onSearch=${restart} /></div>
+        ${search?.error && html`<${SearchError} error=${search.error} />`}
+        ${search?.denied > 0 && html`<${Alert} tone="warning">Copies may be missing, because you may not read ${count(search.denied)} of the tenant's queues and topics.<//>`}
         ${
           skipped.length > 0 &&
           html`
@@ -163,7 +188,7 @@ export function Find() {
             <${Progress} search=${search} />
             <div class="actions">
               ${search.running && html`<${Button} icon="pause" onClick=${stop}>Cancel<//>`}
-              ${!search.running && !search.done && html`<${Button} icon="play" onClick=${() => run(search)}>Continue<//>`}
+              ${!search.running && !search.done && html`<${Button} icon="play" onClick=${resume}>Continue<//>`}
             </div>
           </div>`
         }
@@ -171,9 +196,9 @@ export function Find() {
           search?.done &&
           copies.length === 0 &&
           html`
-          <${Empty} icon="search" title="No copy found">Messages that retention has deleted cannot be found. MQTT sessions and temporary queues delete a message when it is acknowledged.<//>`
+          <${Empty} icon="search" title="No copy found">${vhosts.get().length > 1 && `Only tenant ${vhost} was searched. `}Messages that retention has deleted cannot be found. MQTT sessions and temporary queues delete a message when it is acknowledged.<//>`
         }
       <//>
-      ${copies.map((m) => html`<${Copy} key=${copyKey(m)} vhost=${vhost} copy=${m} copies=${copies} />`)}
+      ${copies.map((m) => html`<${Copy} key=${copyKey(m)} vhost=${vhost} copy=${m} copies=${copies} isWhole=${isWhole} />`)}
     <//>`;
 }

@@ -1,5 +1,5 @@
 // Kafka consumer groups.
-import { path, request, useApi } from "../api.js";
+import { path, useApi } from "../api.js";
 import {
   Badge,
   Button,
@@ -10,17 +10,19 @@ import {
   Loaded,
   Muted,
   Page,
+  PagedTable,
   Stats,
   Table,
   html,
   numberColumn,
   vhostColumn,
+  wide,
 } from "../components.js";
-import { confirm } from "../dialogs.js";
+import { confirmDiscard } from "../discard.js";
 import { count } from "../format.js";
 import { Allowed } from "../permissions.js";
 import { inSelectedVhost, navigate } from "../state.js";
-import { PositionBar, rewindGroup, rewindObstacle } from "./log.js";
+import { PositionBar, committedOffset, rewindGroup, rewindObstacle, withoutCommit } from "./log.js";
 
 function State({ group }) {
   return group.members ? html`<${Badge} tone="good">active<//>` : html`<${Badge}>no members<//>`;
@@ -28,6 +30,11 @@ function State({ group }) {
 
 const TopicLink = ({ vhost, name }) =>
   html`<${Link} to=${["topics", vhost, name]} query=${{ kind: "plain" }}>${name}<//>`;
+
+/** Returns the lag of a group. That of a topic without a leader is unknown. */
+const lagOf = (group) => `${group.incomplete ? "at least " : ""}${count(group.lag)}`;
+
+const lagNote = (group) => (group.incomplete ? "a topic is down" : withoutCommit(group.partitions_without_commit));
 
 export function KafkaGroups() {
   const topics = (g) => html`
@@ -39,10 +46,14 @@ export function KafkaGroups() {
     { title: "Group", sort: "name", cell: (g) => html`<${Link} to=${["groups", g.vhost, g.name]}>${g.name}<//>` },
     vhostColumn(),
     { title: "State", cell: (g) => html`<${State} group=${g} />` },
-    { title: "Type", cell: (g) => g.type },
-    { title: "Topics", cell: topics },
-    numberColumn("Members", "members"),
-    numberColumn("Lag", "lag"),
+    { title: "Type", wide: true, cell: (g) => g.type },
+    { title: "Topics", wide: true, cell: topics },
+    wide(numberColumn("Members", "members")),
+    {
+      ...numberColumn("Lag", "lag"),
+      cell: (g) =>
+        html`${lagOf(g)}${lagNote(g) && html`<div class="text-wrap small"><${Muted}>${lagNote(g)}<//></div>`}`,
+    },
   ];
   return html`
     <${Page} title="Kafka groups" description="Consumer groups and their committed offsets. Kafka share groups are listed under Queues.">
@@ -51,12 +62,13 @@ export function KafkaGroups() {
 }
 
 function deleteGroup({ vhost, name }) {
-  confirm({
+  confirmDiscard({
     title: `Delete ${name}?`,
-    text: "Its committed offsets are deleted. The topics and their records stay.",
+    vhost,
     action: "Delete",
-    done: `Deleted ${name}.`,
-    run: () => request("DELETE", path`groups/${vhost}/${name}`).then(() => navigate("groups")),
+    url: path`groups/${vhost}/${name}`,
+    done: `Deleted ${name}`,
+    after: () => navigate("groups"),
   });
 }
 
@@ -68,14 +80,19 @@ export function KafkaGroup({ args: [vhost, name] }) {
   const partitions = [
     { title: "Topic", cell: (p) => html`<${TopicLink} vhost=${vhost} name=${p.topic} />` },
     { title: "Partition", cell: (p) => p.partition },
-    { title: "Consumer", cell: (p) => owner(p)?.client_id ?? html`<${Muted}>None<//>` },
+    { title: "Consumer", wide: true, cell: (p) => owner(p)?.client_id ?? html`<${Muted}>None<//>` },
     {
       title: "Oldest to newest",
+      wide: true,
       cell: (p) => html`<${PositionBar} length=${p.end_offset - p.start_offset} lag=${p.lag} />`,
     },
-    numberColumn("Committed offset", "committed_offset"),
-    numberColumn("End offset", "end_offset"),
-    numberColumn("Lag", "lag"),
+    { title: "Committed offset", numeric: true, wide: true, cell: committedOffset },
+    wide(numberColumn("End offset", "end_offset")),
+    {
+      ...numberColumn("Lag", "lag"),
+      cell: (p) =>
+        html`${count(p.lag)}${p.no_commit && html`<div class="narrow-only small"><${Muted}>No commit<//></div>`}`,
+    },
   ];
   const members = [
     { title: "Client ID", cell: (m) => m.client_id },
@@ -100,8 +117,8 @@ export function KafkaGroup({ args: [vhost, name] }) {
         <//>`
       }>
       <${Loaded} result=${result}>${() => html`
-        <${Stats} items=${[["Lag", count(g.lag)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
-        <${Card} title="Offsets"><${Table} columns=${partitions} rows=${g.partitions} empty=${html`<${Empty} title="No committed offsets" />`} /><//>
+        <${Stats} items=${[["Lag", lagOf(g), lagNote(g)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
+        <${Card} title="Offsets"><${PagedTable} columns=${partitions} rows=${g.partitions} noun="partitions" empty=${html`<${Empty} title="No committed offsets" />`} /><//>
         <${Card} title="Members"><${Table} columns=${members} rows=${g.member_details} empty=${html`<${Empty} icon="users-round" title="No members" />`} /><//>`}
       <//>
     <//>`;

@@ -21,6 +21,7 @@ import {
   numberColumn,
 } from "../components.js";
 import { openForm } from "../dialogs.js";
+import { submitOrConfirmDiscard } from "../discard.js";
 import { filterID, logID } from "../flow/model.js";
 import { bytes, count, plural, rate, retention, sum } from "../format.js";
 import { Allowed, useAllowed } from "../permissions.js";
@@ -42,7 +43,7 @@ import {
   spaceStat,
 } from "./queues.js";
 import { TopicSettings } from "./topic-settings.js";
-import { MoveActions } from "./shovels.js";
+import { MoveActions } from "./moves.js";
 import { WaitingForTransaction } from "./transactions.js";
 import { MessageSearch } from "./search.js";
 
@@ -66,6 +67,7 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
     title: `Rewind ${name}`,
     text:
       "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them." +
+      " If messages would be lost, you are asked first." +
       (kafka
         ? " Give its consumers auto.offset.reset=earliest, or they skip to the end if retention passes that position first."
         : ""),
@@ -78,28 +80,19 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
         options: { start: "Oldest message", time: "A point in time", offset: "An offset", end: "End of the log" },
       },
       { name: "time", label: "Time", type: "datetime-local", required: true, when: (v) => v.to === "time" },
-      { name: "offset", label: "Offset", type: "number", required: true, when: (v) => v.to === "offset" },
-      {
-        name: "discard",
-        label: "Discard unacknowledged messages before this position",
-        type: "checkbox",
-        help: "Otherwise the rewind is refused if there are any, and tells you their number.",
-        when: (v) => !kafka && (v.to === "time" || v.to === "offset"),
-      },
+      { name: "offset", label: "Offset", type: "number", min: 0, required: true, when: (v) => v.to === "offset" },
     ],
-    async submit({ to, time, offset, discard }, guard) {
-      if (to === "time") to = new Date(time).toISOString();
-      if (to === "offset") to = offset;
-      let discarded = 0;
-      const url = path`groups/${vhost}/${name}/rewind`;
-      await request("POST", kafka ? guard(url) : url, {
-        body: { to, topic, kind: kafka ? "kafka" : undefined, discard: Boolean(discard) },
-        onHeaders(headers) {
-          discarded = Number(headers.get("X-Discarded"));
-        },
+    submit({ to, time, offset }) {
+      const position = { time: time && new Date(time).toISOString(), offset }[to] ?? to;
+      return submitOrConfirmDiscard({
+        title: `Rewind ${name}?`,
+        vhost,
+        action: "Rewind",
+        method: "POST",
+        url: path`groups/${vhost}/${name}/rewind`,
+        body: { to: position, topic, kind: kafka ? "kafka" : undefined, discard: true },
+        done: `Moved ${name}`,
       });
-      const verb = kafka ? "skipped" : "discarded";
-      return discarded > 0 ? `Moved ${name}, and ${verb} ${plural(discarded, "message")}.` : `Moved ${name}.`;
     },
   });
 }
@@ -134,11 +127,17 @@ function ConsumerRow({ consumer: c }) {
   return html`
     <tr class="consumer">
       <td><${Protocol} name=${c.protocol} />${c.connection_name ? html`<${Link} to=${["connections", c.connection_name]}>${c.name}<//>` : c.name}</td>
-      <td colspan="3"><${Muted}>${details.filter(Boolean).join(" · ")}<//></td>
-      <td class="text-end"><${Muted}>${count(c.messages_unacknowledged)}<//></td>
+      <td class="wide" colspan="3"><${Muted}>${details.filter(Boolean).join(" · ")}<//></td>
+      <td class="text-end wide"><${Muted}>${count(c.messages_unacknowledged)}<//></td>
       <td />
     </tr>`;
 }
+
+/** Formats the position of a group in one partition. */
+export const committedOffset = (partition) => (partition?.no_commit ? "No commit" : count(partition?.committed_offset));
+
+/** Says in how many partitions a Kafka group has no offset, if there are any. All their messages are in its lag. */
+export const withoutCommit = (partitions) => partitions > 0 && `${plural(partitions, "partition")} without a commit`;
 
 function GroupRows({ log, group, exclusive }) {
   const { partitions, kind } = group;
@@ -154,6 +153,7 @@ function GroupRows({ log, group, exclusive }) {
     isEmpty: logLength(partitions) === 0,
   });
   const hidden = group.members - group.consumers.length;
+  const uncommitted = withoutCommit(partitions.filter((p) => p.no_commit).length);
   return html`
     <tbody>
       <tr class="group">
@@ -163,13 +163,14 @@ function GroupRows({ log, group, exclusive }) {
             ${groupKinds[kind]} · ${group.members ? plural(group.members, "consumer") : "no consumers"}${hidden > 0 && ` (${count(hidden)} not shown)`}
             ${group.topic_kind !== log.kind && html`<span title="Shared MQTT subscriptions to this name read a copy of the messages, with its own offsets."> · own log</span>`}
           </small>
+          ${uncommitted && html`<small>${uncommitted}</small>`}
         </td>
-        <td class="w-25"><${PositionBar} length=${logLength(partitions)} lag=${group.lag} unacked=${group.messages_unacknowledged} /></td>
-        <td class="text-end" title=${partitions.map((p) => `partition ${p.partition}: ${p.committed_offset}`).join("\n")}>
-          ${partitions.length > 1 ? html`<${Muted}>${plural(partitions.length, "partition")}<//>` : count(partitions[0]?.committed_offset)}
+        <td class="w-25 wide"><${PositionBar} length=${logLength(partitions)} lag=${group.lag} unacked=${group.messages_unacknowledged} /></td>
+        <td class="text-end wide" title=${partitions.map((p) => `partition ${p.partition}: ${committedOffset(p)}`).join("\n")}>
+          ${partitions.length > 1 ? html`<${Muted}>${plural(partitions.length, "partition")}<//>` : committedOffset(partitions[0])}
         </td>
         <td class="text-end lag"><strong>${count(partitions.length ? group.lag : null)}</strong></td>
-        <td class="text-end">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
+        <td class="text-end wide">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
         <td class="text-end">
           ${
             hasPosition &&
@@ -206,8 +207,8 @@ function Groups({ log, exclusive }) {
           <table class="table groups">
             <thead>
               <tr>
-                <th>Group and consumers</th><th>Oldest to newest</th><th class="text-end">Position</th><th class="text-end">Lag</th>
-                <th class="text-end">Unacked</th><th><span class="visually-hidden">Actions</span></th>
+                <th>Group and consumers</th><th class="wide">Oldest to newest</th><th class="text-end wide">Position</th><th class="text-end">Lag</th>
+                <th class="text-end wide">Unacked</th><th><span class="visually-hidden">Actions</span></th>
               </tr>
             </thead>
             ${groups.map((group) => html`<${GroupRows} key=${groupKey(group)} log=${log} group=${group} exclusive=${exclusive} />`)}
@@ -330,6 +331,8 @@ function LogPage({ vhost, name, kind, parent }) {
     useAllowed({ vhost, read: log && (log.kind === "filter" ? { mqtt: log.name } : { topic: log.name }) }) &&
     !exclusive;
   const backlog = hasDepth && hasBacklog({ ...queue, messages_ready: ready });
+  const hasDeadLetters = queue?.effective_settings.some((setting) => setting.name === "dead-letter-exchange");
+  const progress = [log?.messages, ownGroup?.lag, unacked, queue?.messages_delayed].join();
   const shareGroups =
     log?.group_details.filter(
       (group) => group.topic_kind === "plain" && ["queue", "share", "route"].includes(group.kind),
@@ -365,7 +368,7 @@ function LogPage({ vhost, name, kind, parent }) {
           hasDepth && [
             "Unacknowledged",
             count(unacked),
-            `${rate(queue.message_stats?.ack_details.rate)} acknowledged, ${rate(queue.message_stats?.redeliver_details.rate)} redelivered`,
+            `${rate(queue.message_stats?.ack_details.rate)} acknowledged, ${rate(queue.message_stats?.reject_details?.rate)} rejected, ${rate(queue.message_stats?.redeliver_details.rate)} redelivered`,
           ],
           hasDepth && backlogStat(queue),
           [
@@ -392,11 +395,13 @@ function LogPage({ vhost, name, kind, parent }) {
           messages: (readable || route.get().query.tab === "messages") && [
             "Messages",
             () =>
-              html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`,
+              html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions}
+                progress=${progress} transaction=${log.open_transaction} hasDeadLetters=${hasDeadLetters} />`,
           ],
           search: readable && [
             "Search",
-            () => html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} />`,
+            () =>
+              html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} hasDeadLetters=${hasDeadLetters} />`,
           ],
           bindings: log.kind === "plain" &&
             !isShare && [

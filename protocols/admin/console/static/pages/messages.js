@@ -1,6 +1,6 @@
 // The message browser and the publish form.
 import { useEffect, useState } from "../lib/preact-hooks.js";
-import { path, request, withQuery } from "../api.js";
+import { path, request, useChanges, withQuery } from "../api.js";
 import {
   Badge,
   Button,
@@ -37,10 +37,19 @@ const states = {
   },
 };
 
+/** A queue does not remember how a message has left it. */
+export const settledOrDead = {
+  text: "Settled or dead-lettered",
+  tone: "neutral",
+  title:
+    "No longer in the queue, which has a dead-letter exchange. Find a message shows its dead letter, if you may read that.",
+};
+
 /** Publishes to an exchange, or to a queue or topic through the default exchange. */
 export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
   openForm({
     title: `Publish to ${queue ?? exchange}`,
+    tenant: vhost,
     action: "Publish",
     fields: [
       queue === undefined && {
@@ -60,7 +69,8 @@ export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
         headers: Object.keys(headers).length ? headers : undefined,
       };
       const body = { routing_key: key, payload, payload_encoding: encoding, properties };
-      const { routed } = await request("POST", path`exchanges/${vhost}/${exchange}/publish`, { body });
+      const { routed, logged } = await request("POST", path`exchanges/${vhost}/${exchange}/publish`, { body });
+      if (logged) return "The message matched no queue or subscription. Only the exchange log has stored it.";
       if (!routed) throw new Error("The message matched no queue or subscription and was not stored.");
       return "Published the message.";
     },
@@ -100,8 +110,8 @@ export function MessageDetails({ message: m }) {
     ${deaths && html`<${DeathHistory} deaths=${deaths} />`}`;
 }
 
-function MessageRow({ message: m, showPartition, showState }) {
-  const state = states[m.state];
+function MessageRow({ message: m, showPartition, showState, hasDeadLetters }) {
+  const state = m.state === "settled" && hasDeadLetters ? settledOrDead : states[m.state];
   const details = () => html`<${MessageDetails} message=${m} />`;
   return html`
     <${ExpandableRow} label="${showPartition ? `${m.partition} : ` : ""}${count(m.offset)}" columns=${showState ? 7 : 6} details=${details}>
@@ -114,7 +124,7 @@ function MessageRow({ message: m, showPartition, showState }) {
     <//>`;
 }
 
-export function Messages({ messages, showPartition, onInspect }) {
+export function Messages({ messages, showPartition, hasDeadLetters, onInspect }) {
   const showState = messages.some((m) => m.state);
   return html`
     <${Scroller}>
@@ -126,7 +136,7 @@ export function Messages({ messages, showPartition, onInspect }) {
           </tr>
         </thead>
         <tbody onClick=${onInspect}>
-          ${messages.map((m) => html`<${MessageRow} key="${m.partition}:${m.offset}" message=${m} showPartition=${showPartition} showState=${showState} />`)}
+          ${messages.map((m) => html`<${MessageRow} key="${m.partition}:${m.offset}" message=${m} showPartition=${showPartition} showState=${showState} hasDeadLetters=${hasDeadLetters} />`)}
         </tbody>
       </table>
     <//>`;
@@ -134,10 +144,13 @@ export function Messages({ messages, showPartition, onInspect }) {
 
 /**
  * Reads one page for query = {from, partition, cursors, live}. While live, it then polls from the returned cursor,
- * and jumps to the end whenever it cannot keep up.
+ * and jumps to the end whenever it cannot keep up. It reads the page again when reload changes.
  */
-function useMessages(url, query) {
+function useMessages(url, query, reload) {
   const [result, setResult] = useState({});
+  useEffect(() => {
+    if (!query.paused) setResult({});
+  }, [url, query]);
   useEffect(() => {
     const abort = new AbortController();
     const limit = query.live ? tailLength : pageSize;
@@ -163,22 +176,64 @@ function useMessages(url, query) {
       }
       if (query.live && !abort.signal.aborted) timer = setTimeout(load, tailInterval);
     }
-    if (!query.paused) {
-      setResult({});
-      load();
-    }
+    if (!query.paused) load();
     return () => {
       abort.abort();
       clearTimeout(timer);
     };
-  }, [url, query]);
+  }, [url, query, reload]);
   return result;
 }
 
-export function MessageBrowser({ url, partitions }) {
+const positionOf = (m) => `${m.partition}:${m.offset}`;
+
+/** The most messages that one request returns. */
+const maxStates = 500;
+
+/**
+ * Returns messages with their current states, which it reads again whenever progress changes. Only the user's own change,
+ * such as a rewind, can bring a settled message back.
+ */
+function useCurrentStates(url, messages, progress) {
+  const changes = useChanges();
+  const [known, setKnown] = useState({ changes, states: new Map() });
+  const isOutdated = known.changes !== changes;
+  const current = messages.map((m) => ({ ...m, state: known.states.get(positionOf(m)) ?? m.state }));
+
+  useEffect(() => {
+    const open = current.filter((m) => m.state && (isOutdated || m.state !== "settled"));
+    const firsts = open.filter(
+      (m) => !open.some((other) => other.partition === m.partition && other.offset < m.offset),
+    );
+    if (firsts.length === 0) return;
+
+    const abort = new AbortController();
+    const query = { cursor: firsts.map(positionOf).join(), count: maxStates, truncate: 0 };
+    const keep = ({ messages: read }) => {
+      const states = [...current, ...read].map((m) => [positionOf(m), m.state]);
+      setKnown({ changes, states: new Map(states) });
+    };
+    request("GET", withQuery(url, query), { signal: abort.signal }).then(keep, () => {}); // the page reports a broker that fails
+    return () => abort.abort();
+  }, [url, progress, changes]);
+  return current;
+}
+
+/**
+ * progress is a text that changes when the messages of the log or their states may have changed. transaction is the
+ * log's open Kafka transaction, if there is one.
+ */
+export function MessageBrowser({ url, partitions, progress, transaction, hasDeadLetters }) {
   const [form, setForm] = useState({ mode: "last", offset: "0", time: "", partition: "" });
   const [query, setQuery] = useState({ from: "last", cursors: [] });
-  const result = useMessages(url, query);
+  const changes = useChanges();
+  const [retries, setRetries] = useState(0);
+  const result = useMessages(url, query, changes + retries);
+  const shown = useCurrentStates(url, result.data?.messages ?? [], progress);
+  useEffect(() => {
+    if (result.data?.messages.length === 0 && !query.live) setRetries(retries + 1);
+  }, [progress]);
+  const uncommitted = transaction && "Messages in and behind an open Kafka transaction are shown once it has ended.";
   const newestFirst = query.from === "last";
 
   function apply({ mode, offset, time, partition }) {
@@ -225,10 +280,11 @@ export function MessageBrowser({ url, partitions }) {
       <${Loaded} result=${result}>${({ messages, cursor, skipped }) => html`
         ${
           messages.length
-            ? html`<${Messages} messages=${newestFirst ? messages.toReversed() : messages} showPartition=${partitions > 1}
+            ? html`<${Messages} messages=${newestFirst ? shown.toReversed() : shown} showPartition=${partitions > 1} hasDeadLetters=${hasDeadLetters}
               onInspect=${query.live ? toggleTail : null} />`
-            : html`<${Empty} title=${query.live ? "Waiting for messages" : "No messages"}>The log has none at this position.<//>`
+            : html`<${Empty} title=${query.live ? "Waiting for messages" : "No messages"}>${uncommitted || "The log has none at this position."}<//>`
         }
+        ${uncommitted && messages.length > 0 && html`<div class="card-footer">${uncommitted}</div>`}
         ${
           newestFirst
             ? messages.length > 0 &&

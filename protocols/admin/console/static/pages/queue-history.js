@@ -12,6 +12,7 @@ const rates = [
   { label: "Published", color: "accent", value: (p) => p.publish_rate },
   { label: "Delivered", color: "amqp", value: (p) => p.deliver_rate },
   { label: "Acknowledged", color: "good", value: (p) => p.ack_rate },
+  { label: "Rejected", color: "bad", value: (p) => p.reject_rate },
 ];
 
 /** Returns the item of Stats with the age and size of a queue's backlog. */

@@ -1,8 +1,10 @@
 // The lists of queues and topics, and the actions on one of them.
-import { path, request } from "../api.js";
+import { path, withQuery } from "../api.js";
 import { Badge, Button, Link, List, Page, html, numberColumn, vhostColumn, wide } from "../components.js";
-import { confirm, openForm, vhostField } from "../dialogs.js";
-import { bytes, duration, plural, rate, retention } from "../format.js";
+import { openForm, vhostField } from "../dialogs.js";
+import { confirmDiscard } from "../discard.js";
+import { bytes, duration, rate, retention } from "../format.js";
+import { create, createAll } from "../objects.js";
 import { Allowed, AllowedToCreate } from "../permissions.js";
 import { inSelectedVhost, navigate } from "../state.js";
 import { DeliveryBadges } from "./delivery.js";
@@ -10,18 +12,19 @@ import { DeliveryBadges } from "./delivery.js";
 const isClassic = (values) => values.type === "classic";
 const isQueue = (values) => values.type !== "stream";
 const hasLimit = (values) => isQueue(values) && Boolean(values["x-max-length"] || values["x-max-length-bytes"]);
+const hasRetryDelay = (values) => Boolean(values["x-delayed-retry-min"]);
 const whole = { type: "number", min: 0 };
 
-// The fields that stand for an argument of the same name. unit converts a number to the argument's unit.
+// The fields that stand for an argument of the same name.
 const argumentFields = [
   { name: "x-max-length", label: "Maximum messages", section: "Limits", ...whole, when: isQueue },
-  { name: "x-max-length-bytes", label: "Maximum size in MiB", section: "Limits", ...whole, unit: 2 ** 20 },
+  { name: "x-max-length-bytes", label: "Maximum size", section: "Limits", type: "size", placeholder: "100 MiB" },
   {
     name: "x-message-ttl",
-    label: "Message lifetime in seconds",
+    label: "Message lifetime",
     section: "Limits",
-    ...whole,
-    unit: 1000,
+    type: "duration",
+    placeholder: "30s, 5m or 1d",
     when: isQueue,
   },
   {
@@ -42,8 +45,10 @@ const argumentFields = [
     name: "deadLetterQueue",
     label: "Dead-letter queue",
     section: "Dead letters",
+    type: "name",
     required: true,
     help: "It is created if it is missing.",
+    check: (value, v) => value === v.name && "A queue cannot be its own dead-letter queue.",
     when: (v) => isQueue(v) && v.deadLetters === "queue",
   },
   {
@@ -62,19 +67,19 @@ const argumentFields = [
   },
   {
     name: "x-delayed-retry-min",
-    label: "Retry delay in seconds",
+    label: "Retry delay",
     section: "Retries",
-    ...whole,
-    unit: 1000,
+    type: "duration",
+    placeholder: "30s, 5m or 1d",
     when: isQueue,
   },
   {
     name: "x-delayed-retry-max",
-    label: "Longest delay in seconds",
+    label: "Longest delay",
     section: "Retries",
-    ...whole,
-    unit: 1000,
-    when: (v) => isQueue(v) && v["x-delayed-retry-min"] > 0,
+    type: "duration",
+    placeholder: "30s, 5m or 1d",
+    when: (v) => isQueue(v) && hasRetryDelay(v),
   },
   {
     name: "x-delivery-limit",
@@ -88,11 +93,10 @@ const argumentFields = [
 
 /** Returns the queue arguments of the form's named fields. */
 function argumentsOf(values) {
-  const given = argumentFields.filter(
-    ({ name, when }) => name.startsWith("x-") && values[name] !== "" && (when?.(values) ?? true),
-  );
+  const isGiven = ({ name, when }) => (when?.(values) ?? true) && (values[name] ?? "") !== "";
+  const given = argumentFields.filter((field) => field.name.startsWith("x-") && isGiven(field));
   const args = Object.fromEntries(
-    given.map(({ name, type, unit = 1 }) => [name, type === "number" ? values[name] * unit : values[name]]),
+    given.map(({ name, type }) => [name, type === "number" ? Number(values[name]) : values[name]]),
   );
 
   if (args["x-delayed-retry-min"] > 0) args["x-delayed-retry-type"] = "all";
@@ -102,12 +106,10 @@ function argumentsOf(values) {
   return args;
 }
 
-async function createIfMissing(url) {
-  const missing = await request("GET", url).then(
-    () => false,
-    (error) => error.status === 404,
-  );
-  if (missing) await request("PUT", url, { body: { durable: true } });
+/** Returns the step of createAll for a queue. */
+function queueStep(vhost, name, body) {
+  const url = path`queues/${vhost}/${name}`;
+  return { url, body, label: `The queue ${name}`, undo: `${url}?if-empty=true&if-unused=true` };
 }
 
 function createQueue() {
@@ -115,7 +117,7 @@ function createQueue() {
     title: "Create a queue",
     action: "Create",
     fields: [
-      { name: "name", label: "Name", required: true },
+      { name: "name", label: "Name", type: "name", required: true },
       vhostField(),
       {
         name: "type",
@@ -140,10 +142,11 @@ function createQueue() {
       const repeated = Object.keys(named).find((key) => key in args);
       if (repeated) throw new Error(`Arguments has ${repeated}, which another field sets too.`);
 
-      if (isQueue(values) && values.deadLetters === "queue")
-        await createIfMissing(path`queues/${vhost}/${values.deadLetterQueue}`);
       const flags = isClassic(values) ? { durable, auto_delete: Boolean(auto_delete) } : { durable: true };
-      await request("PUT", path`queues/${vhost}/${name}`, { body: { ...flags, arguments: { ...args, ...named } } });
+      const steps = [queueStep(vhost, name, { ...flags, arguments: { ...args, ...named } })];
+      if (isQueue(values) && values.deadLetters === "queue")
+        steps.unshift({ ...queueStep(vhost, values.deadLetterQueue, { durable: true }), reuse: true });
+      await createAll(steps);
       return `Created queue ${name}.`;
     },
   });
@@ -158,44 +161,31 @@ export const hasBacklog = (queue) =>
   queue.type !== "stream" &&
   (queue.messages_ready > 0 || queue.messages_delayed > 0 || queue.message_stats?.publish_details?.rate > 0);
 
-const scheduledToo = " Any messages that are scheduled for it are discarded too.";
-
-export function purgeQueue({ vhost, name, type, messages_ready, messages_delayed, messages_dead_lettering }) {
-  const deadLettersToo = messages_dead_lettering
-    ? ` The purge also discards ${plural(messages_dead_lettering, "waiting dead letter")}.`
-    : "";
-  confirm({
+export function purgeQueue({ vhost, name }) {
+  confirmDiscard({
     title: `Purge ${name}?`,
-    text: `Its ${plural(messages_ready, "ready message")}${messages_delayed ? ` and ${plural(messages_delayed, "delayed message")}` : ""} will not be delivered. Unacknowledged messages and other groups on the log are not affected.${deadLettersToo}${type === "quorum" ? scheduledToo : ""}`,
+    vhost,
     action: "Purge",
-    done: `Purged ${name}.`,
-    run: () => request("DELETE", path`queues/${vhost}/${name}/contents`),
+    url: path`queues/${vhost}/${name}/contents`,
+    done: `Purged ${name}`,
   });
 }
 
-/** Says what the deletion of a queue removes, from the response of GET queues/{vhost}/{name}/deletion. */
-function describeQueueDeletion(deletion) {
-  const { topic, deletes_topic, bindings, unbound_from, log_messages, messages, consumers } = deletion;
-  const queue = `The queue is deleted with ${plural(messages, "waiting or unacknowledged message")}, ${plural(consumers, "consumer")} and ${plural(bindings, "binding")}.`;
-  const log = deletes_topic
-    ? `Topic ${topic} is deleted too, with all ${plural(log_messages, "message")} in its log, acknowledged or not.`
-    : `Topic ${topic} stays with its other groups. Its retention applies to the ${plural(log_messages, "message")} in its log.`;
-  const feed = unbound_from
-    ? ` It is no longer fed by ${unbound_from.join(", ")}. To keep the bindings, first run "trivium topic create" with its name.`
-    : "";
-  return `${queue}${deletion.may_have_scheduled ? scheduledToo : ""} ${log}${feed} This cannot be undone.`;
-}
-
-export function deleteQueue({ vhost, name }, leavePage) {
-  const url = path`queues/${vhost}/${name}`;
-  confirm({
+/** Deletes a queue or topic. list is "queues" or "topics". */
+function deleteFrom(list, { vhost, name }, leavePage) {
+  confirmDiscard({
     title: `Delete ${name}?`,
-    text: () => request("GET", url + "/deletion").then(describeQueueDeletion),
+    vhost,
+    text: "This cannot be undone.",
     action: "Delete",
-    done: `Deleted ${name}.`,
-    run: () => request("DELETE", url).then(() => leavePage && navigate("queues")),
+    url: path`${list}/${vhost}/${name}`,
+    done: `Deleted ${name}`,
+    after: () => leavePage && navigate(list),
   });
 }
+
+export const deleteQueue = (queue, leavePage) => deleteFrom("queues", queue, leavePage);
+export const deleteTopic = (topic, leavePage) => deleteFrom("topics", topic, leavePage);
 
 export function QueueFeatures({ queue }) {
   return html`
@@ -249,7 +239,7 @@ function createTopic() {
     title: "Create a topic",
     action: "Create",
     fields: [
-      { name: "name", label: "Name", required: true },
+      { name: "name", label: "Name", type: "name", required: true },
       vhostField(),
       { name: "partitions", label: "Partitions", type: "number", value: "1", required: true },
       {
@@ -273,60 +263,20 @@ function createTopic() {
     ],
     async submit({ name, vhost, partitions, placement, keep }) {
       const body = { partitions: Number(partitions), placement: placement || undefined, retention_ms: Number(keep) };
-      // Without the header, the request would change the retention of an existing topic.
-      await request("PUT", path`topics/${vhost}/${name}`, { body, headers: { "If-None-Match": "*" } });
+      await create(path`topics/${vhost}/${name}`, body);
       return `Created topic ${name}.`;
     },
   });
 }
 
-/** Says what the deletion of a topic removes, from the response of GET logs/{vhost}/{name}. */
-function describeTopicDeletion({ messages, partitions, group_details }) {
-  const groups = group_details.filter((group) => group.topic_kind === "plain").map((group) => group.name);
-  return (
-    `The topic is deleted with ${plural(messages, "message")} in ${plural(partitions, "partition")}, its settings and its bindings, ` +
-    `and every group loses its position in it${groups.length > 0 ? `: ${groups.join(", ")}` : ""}. This cannot be undone.`
-  );
-}
-
-export function deleteTopic({ vhost, name }, leavePage) {
-  confirm({
-    title: `Delete ${name}?`,
-    text: () => request("GET", path`logs/${vhost}/${name}` + "?kind=plain").then(describeTopicDeletion),
-    action: "Delete",
-    done: `Deleted ${name}.`,
-    run: () => request("DELETE", path`topics/${vhost}/${name}`).then(() => leavePage && navigate("topics")),
-  });
-}
-
-/** Says what is deleted and who loses it, from the response of GET topics/{vhost}/{name}/settled. */
-function describeSettled({ records, unread_by, kept }) {
-  const kinds = { kafka: "Kafka group", stream: "stream", replay: "a replay consumer of" };
-  const readers = unread_by.map(
-    (reader) => `${kinds[reader.kind]} ${reader.name || "that you may not see"} (${plural(reader.records, "message")})`,
-  );
-  return (
-    `This deletes ${plural(records, "message")} that all share groups have acknowledged. They can no longer be replayed. ` +
-    (readers.length > 0
-      ? `These readers lose messages: ${readers.join(", ")}.`
-      : "No Kafka group or stream loses messages.") +
-    (kept ? ` ${kept.explanation}` : "")
-  );
-}
-
 export function deleteSettled({ vhost, name }) {
-  const url = path`topics/${vhost}/${name}/settled`;
-  let force = false; // only after the readers were named
-  confirm({
+  confirmDiscard({
     title: `Delete the acknowledged messages of ${name}?`,
-    async text() {
-      const settled = await request("GET", url);
-      force = settled.unread_by.length > 0;
-      return describeSettled(settled);
-    },
+    vhost,
     action: "Delete acknowledged",
-    done: `Deleted the acknowledged messages of ${name}.`,
-    run: () => request("DELETE", `${url}?force=${force}`),
+    // Readers lose messages only after the dialog has named them.
+    url: (shown) => withQuery(path`topics/${vhost}/${name}/settled`, { force: shown?.dependents.length > 0 }),
+    done: `Freed space in ${name}`,
   });
 }
 

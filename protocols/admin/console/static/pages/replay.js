@@ -1,7 +1,7 @@
 // The replay of the messages that a search finds.
 import { request } from "../api.js";
 import { openForm } from "../dialogs.js";
-import { followMove } from "./shovels.js";
+import { followMove } from "./moves.js";
 
 /**
  * Asks for a target, and starts a replay. If the target has readers, or the period is not all stored, the form says so
@@ -11,7 +11,7 @@ import { followMove } from "./shovels.js";
  */
 export function replayMessages(name, url) {
   let warnedOf;
-  async function submit({ to, target }) {
+  async function submit({ to, target }, _, signal) {
     const body = { [to]: target };
     const { readers, oldest } = await request("POST", url, { body: { ...body, dry_run: true } });
     const warnings = [
@@ -23,13 +23,15 @@ export function replayMessages(name, url) {
       warnedOf = JSON.stringify(body);
       throw new Error(`${warnings.join(" ")} Choose Replay again to go on.`);
     }
-    return followMove(await request("POST", url, { body }), "Replayed", "out");
+    signal.throwIfAborted();
+    return followMove(await request("POST", url, { body }), "Replayed", "out", signal);
   }
 
   openForm({
     title: `Replay messages of ${name}`,
     text: "All stored messages that meet the conditions are copied, also those that are not listed yet. The originals stay as they are.",
     action: "Replay",
+    cancellable: true,
     fields: [
       { name: "to", label: "Target", options: { queue: "A queue or topic", exchange: "An exchange" } },
       { name: "target", label: "Target name", required: true },

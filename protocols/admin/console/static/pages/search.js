@@ -1,16 +1,16 @@
 // Search of a queue or topic. The broker does the work in short requests, each of which continues at the cursor of the last.
-import { useEffect, useRef, useState } from "../lib/preact-hooks.js";
-import { request, withQuery } from "../api.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "../lib/preact-hooks.js";
+import { request, useChanges, withQuery } from "../api.js";
 import { Alert, Button, Card, Empty, html } from "../components.js";
 import { notify } from "../dialogs.js";
 import { count, plural } from "../format.js";
-import { saveJSON } from "../json.js";
+import { route, setQuery } from "../state.js";
 import { Messages } from "./messages.js";
 import { replayMessages } from "./replay.js";
+import { downloadMatches } from "./search-download.js";
 
 /** A search pauses after this many further matches. */
 const matchesPerRun = 200;
-const fullPayloadBytes = 8 << 20;
 
 const inputs = [
   { name: "key", label: "Key", placeholder: "Record or routing key" },
@@ -21,22 +21,37 @@ const inputs = [
   { name: "until", label: "Until", type: "datetime-local" },
 ];
 
-function conditionsOf(form) {
-  const values = Object.fromEntries(new FormData(form));
-  const time = (text) => text && new Date(text).toISOString();
-  return {
-    ...values,
-    since: time(values.since),
-    until: time(values.until),
-    ignore_case: !form.querySelector("[type=checkbox]").checked,
-  };
+const isTime = (input) => input.type === "datetime-local";
+
+/** Returns the value of a datetime-local input for an RFC 3339 time, or "" if that is invalid. */
+function localTime(text) {
+  const time = new Date(text);
+  return Number.isNaN(time.getTime()) ? "" : time.toLocaleString("sv-SE").replace(" ", "T");
 }
 
-/** Returns [search, run, stop]. search is {conditions, messages, skipped, cursor, position, total, scanned, running, done, error}, or null. */
-export function useSearch(url) {
+/** Returns the conditions of the search in the address, as the API takes them, or null if it has none. */
+function useConditions(inputs) {
+  const { query } = route.use();
+  if (!query.searched) return null;
+  const given = ["text", ...inputs.map((input) => input.name)].map((name) => [name, query[name]]);
+  return { ...Object.fromEntries(given), ignore_case: !query.match_case };
+}
+
+/**
+ * Runs the search that the address holds, and returns {search, restart, resume, stop}. search is null, or
+ * {conditions, messages, skipped, denied, cursor, position, total, scanned, running, done, error}.
+ */
+export function useSearch(url, inputs) {
   const [search, setSearch] = useState(null);
+  const [starts, setStarts] = useState(0);
+  const conditions = useConditions(inputs);
+  const changes = useChanges(); // a purge or a move changes the states of the matches
   const current = useRef();
-  useEffect(() => () => current.current?.abort(), [url]);
+  useEffect(() => {
+    if (conditions) run({ conditions, messages: [], skipped: [], denied: 0, scanned: 0 });
+    else setSearch(null);
+    return () => current.current?.abort();
+  }, [url, JSON.stringify(conditions), starts, changes]);
 
   async function run(from) {
     current.current?.abort();
@@ -50,12 +65,13 @@ export function useSearch(url) {
         const {
           messages: found,
           skipped = [],
+          denied = 0,
           cursor,
           position,
           total,
           scanned,
           undecoded,
-        } = await request("GET", withQuery(url, query), { signal });
+        } = await request("GET", withQuery(url, query), { signal, timeout: 60000 });
         const messages = [...state.messages, ...found];
         state = { ...state, skipped: [...state.skipped, ...skipped], scanned: state.scanned + scanned };
         state = {
@@ -64,6 +80,7 @@ export function useSearch(url) {
           cursor,
           position,
           total,
+          denied: state.denied + denied,
           undecoded: (state.undecoded ?? 0) + undecoded,
           done: !cursor,
           running: Boolean(cursor) && messages.length < limit,
@@ -79,18 +96,7 @@ export function useSearch(url) {
     current.current.abort();
     setSearch((last) => ({ ...last, running: false }));
   }
-  return [search, run, stop];
-}
-
-/** Saves messages as a file. It reads those again whose payload was cut for display. */
-async function download(name, messagesURL, messages) {
-  const complete = [];
-  for (const m of messages) {
-    const query = { partition: m.partition, from: m.offset, count: 1, truncate: fullPayloadBytes };
-    const again = m.truncated && (await request("GET", withQuery(messagesURL, query))).messages[0];
-    complete.push(again?.offset === m.offset ? again : m);
-  }
-  saveJSON(`${name}-search.json`, JSON.stringify(complete, null, 2));
+  return { search, restart: () => setStarts(starts + 1), resume: () => run(search), stop };
 }
 
 function Progress({ search: { messages, position = 0, total, undecoded, running, done } }) {
@@ -104,40 +110,80 @@ function Progress({ search: { messages, position = 0, total, undecoded, running,
     </div>`;
 }
 
-/** The conditions of a search: a text, and the given inputs. run is that of useSearch. */
-export function SearchForm({ inputs, run }) {
+/** The conditions of a search: a text, and the given inputs. It writes them into the address, and then calls onSearch. */
+export function SearchForm({ inputs, onSearch }) {
+  const { query } = route.use();
+  const form = useRef();
+  const all = [{ name: "text" }, ...inputs];
+  const inAddress = all.map((input) => (isTime(input) ? localTime(query[input.name]) : (query[input.name] ?? "")));
+  useLayoutEffect(() => {
+    for (const [i, { name }] of all.entries()) form.current.elements[name].value = inAddress[i];
+    form.current.elements.match_case.checked = Boolean(query.match_case);
+  }, [JSON.stringify(inAddress), query.match_case]);
+
   function onSubmit(event) {
     event.preventDefault();
-    run({ conditions: conditionsOf(event.target), messages: [], skipped: [], scanned: 0 });
+    const { elements } = form.current;
+    const read = (input) => {
+      const text = elements[input.name].value.trim(); // a pasted ID often has spaces around it
+      return [input.name, isTime(input) && text ? new Date(text).toISOString() : text];
+    };
+    setQuery({ ...Object.fromEntries(all.map(read)), match_case: elements.match_case.checked, searched: true });
+    onSearch();
   }
   return html`
-    <form class="message-search" onSubmit=${onSubmit}>
+    <form class="message-search" ref=${form} onSubmit=${onSubmit}>
       <div class="actions">
         <input type="search" name="text" class="form-control form-control-sm" aria-label="Text" aria-keyshortcuts="/"
           placeholder="Text in the payload, key or headers, such as an order ID" />
-        <label class="form-check-label"><input type="checkbox" class="form-check-input" /> Match case</label>
+        <label class="form-check-label"><input type="checkbox" name="match_case" class="form-check-input" /> Match case</label>
         <${Button} type="submit" variant="primary" icon="search">Search<//>
       </div>
       <div class="conditions">
         ${inputs.map(
           ({ label, type = "text", ...attributes }) => html`
-          <label>${label}<input class="form-control form-control-sm" type=${type} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`,
+          <label>${label}<input class="form-control form-control-sm" type=${type} step=${type === "text" ? null : 1} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`,
         )}
       </div>
     </form>`;
 }
 
+/** Shows the error of a search, in the words of its form. */
+export function SearchError({ error }) {
+  const message = error.message
+    .replace(/^give at least one of .*/, "Fill in at least one field.")
+    .replace(/^the time range is empty.*/, "The end of the time range must be later than its start.");
+  return html`<${Alert}>${message}<//>`;
+}
+
+/** Downloads all matches of the search at url. While that runs, the button cancels it. */
+function DownloadButton({ name, url }) {
+  const [running, setRunning] = useState(null);
+  useEffect(() => () => running?.abort(), [running, url]);
+
+  async function download() {
+    const abort = new AbortController();
+    setRunning(abort);
+    try {
+      notify(await downloadMatches(name, url, abort.signal));
+    } catch (error) {
+      notify(abort.signal.aborted ? "Canceled the download." : `The download failed. ${error.message}`);
+    }
+    setRunning(null);
+  }
+  return running
+    ? html`<${Button} onClick=${() => running.abort()}><span class="spinner-border spinner-border-sm" />Cancel the download<//>`
+    : html`<${Button} icon="download" onClick=${download}>Download<//>`;
+}
+
 /** url is the API path of a log. */
-export function MessageSearch({ name, url, kind, partitions }) {
-  const [search, run, stop] = useSearch(withQuery(url + "/search", { kind }));
-  const save = () =>
-    download(name, withQuery(url + "/messages", { kind }), search.messages).catch((error) =>
-      notify(`The download failed. ${error.message}`),
-    );
+export function MessageSearch({ name, url, kind, partitions, hasDeadLetters }) {
+  const { search, restart, resume, stop } = useSearch(withQuery(`${url}/search`, { kind }), inputs);
+  const withConditions = (verb) => withQuery(`${url}/${verb}`, { kind, ...search.conditions });
   return html`
     <${Card}>
-      <${SearchForm} inputs=${inputs} run=${run} />
-      ${search?.error && html`<${Alert}>${search.error.message}<//>`}
+      <${SearchForm} inputs=${inputs} onSearch=${restart} />
+      ${search?.error && html`<${SearchError} error=${search.error} />`}
       ${
         search &&
         html`
@@ -145,13 +191,13 @@ export function MessageSearch({ name, url, kind, partitions }) {
           <${Progress} search=${search} />
           <div class="actions">
             ${search.running && html`<${Button} icon="pause" onClick=${stop}>Cancel<//>`}
-            ${!search.running && !search.done && html`<${Button} icon="play" onClick=${() => run(search)}>Continue<//>`}
-            ${search.messages.length > 0 && html`<${Button} icon="download" onClick=${save}>Download<//>`}
-            ${search.messages.length > 0 && html`<${Button} icon="rewind" onClick=${() => replayMessages(name, withQuery(url + "/replay", { kind, ...search.conditions }))}>Replay these<//>`}
+            ${!search.running && !search.done && html`<${Button} icon="play" onClick=${resume}>Continue<//>`}
+            ${search.messages.length > 0 && html`<${DownloadButton} name=${name} url=${withConditions("search")} />`}
+            ${search.messages.length > 0 && html`<${Button} icon="rewind" onClick=${() => replayMessages(name, withConditions("replay"))}>Replay these<//>`}
           </div>
         </div>`
       }
-      ${search?.messages.length > 0 && html`<${Messages} messages=${search.messages} showPartition=${partitions > 1} />`}
+      ${search?.messages.length > 0 && html`<${Messages} messages=${search.messages} showPartition=${partitions > 1} hasDeadLetters=${hasDeadLetters} />`}
       ${search?.done && search.messages.length === 0 && html`<${Empty} icon="search" title="No message matches">Messages that retention has deleted cannot be found.<//>`}
       ${!search && html`<${Empty} icon="search" title="Find messages in the log">A message must meet all conditions. Searching does not consume messages.<//>`}
     <//>`;

@@ -1,76 +1,13 @@
-// Shovels, and the actions that move the messages of a queue.
-import { hasRole, path, request, session, useApi } from "../api.js";
+// The list of shovels, and the actions on one of them.
+import { hasRole, path, request, session } from "../api.js";
 import { Badge, Button, Link, List, Muted, Page, html, numberColumn, vhostColumn } from "../components.js";
-import { openForm, vhostField } from "../dialogs.js";
+import { openForm } from "../dialogs.js";
 import { confirmDiscard } from "../discard.js";
 import { count, plural } from "../format.js";
-import { Allowed } from "../permissions.js";
 import { inSelectedVhost, navigate, route } from "../state.js";
-import { filterFields, filterOf } from "./message-filter.js";
 import { createShovel, editShovel } from "./shovel-form.js";
 
 export const statusUrl = ({ vhost, name }) => path`shovels/vhost/${vhost}/${name}`;
-
-/** How long a dialog waits for a move before it leaves the rest to the list of shovels, in ms. */
-const moveWait = 10000;
-
-/** Starts a move or a redrive, and returns its notification. It throws if messages were left behind. */
-async function runMove({ vhost, name }, verb, body, done) {
-  return await followMove(await request("POST", path`queues/${vhost}/${name}/${verb}`, { body }), done, "in the queue");
-}
-
-/** Waits for a shovel that ends by itself, and returns its notification. left says where its refused messages are. */
-export async function followMove(started, done, left) {
-  for (const deadline = Date.now() + moveWait; Date.now() < deadline; ) {
-    await new Promise((resolve) => setTimeout(resolve, 250));
-    const { state, reason, forwarded, refused, last_error } = await request("GET", statusUrl(started));
-    const moved = `${done} ${plural(forwarded, "message")}`;
-    if (state === "blocked") return `${moved}. The rest waits: ${reason}. See Shovels.`;
-    if (state !== "finished") continue;
-    if (refused > 0)
-      throw new Error(`${moved}, and left ${plural(refused, "message")} ${left}. The last: ${last_error}.`);
-    return `${moved}.`;
-  }
-  return "The messages are on their way. See Shovels for the progress.";
-}
-
-function moveMessages(queue) {
-  openForm({
-    title: `Move messages from ${queue.name}`,
-    text: "They keep their order, exchange and routing key. Messages that a consumer holds stay.",
-    action: "Move",
-    fields: [
-      { name: "target", label: "To queue", required: true },
-      { ...vhostField(), value: queue.vhost },
-      ...filterFields,
-    ],
-    submit: (v) => runMove(queue, "move", { queue: v.target, vhost: v.vhost, filter: filterOf(v) }, "Moved"),
-  });
-}
-
-function redriveMessages(queue) {
-  openForm({
-    title: `Send the dead letters in ${queue.name} back`,
-    text: "Each one returns only to the queue that it last came from, with its original routing key. Other messages stay.",
-    action: "Send back",
-    fields: filterFields,
-    submit: (v) => runMove(queue, "redrive", { filter: filterOf(v) }, "Sent back"),
-  });
-}
-
-function RedriveButton({ queue }) {
-  const applies = useApi(path`queues/${queue.vhost}/${queue.name}/redrive`, 15000).data?.dead_letters;
-  return applies && html`<${Button} icon="rewind" onClick=${() => redriveMessages(queue)}>Send dead letters back<//>`;
-}
-
-/** The buttons of a queue's page. */
-export function MoveActions({ queue }) {
-  return html`
-    <${Allowed} vhost=${queue.vhost} read=${{ queue: queue.name }} write=${{ vhost: "" }}>
-      <${RedriveButton} queue=${queue} />
-      <${Button} icon="upload" onClick=${() => moveMessages(queue)}>Move<//>
-    <//>`;
-}
 
 function deleteShovel(s) {
   confirmDiscard({

@@ -1,21 +1,20 @@
 // Kafka transactions.
-import { hasRole, path, request, withQuery } from "../api.js";
+import { hasRole, path, withQuery } from "../api.js";
 import { Alert, Badge, Button, Link, List, Muted, Page, html, vhostColumn } from "../components.js";
-import { confirm } from "../dialogs.js";
+import { confirmDiscard } from "../discard.js";
 import { duration, plural } from "../format.js";
 import { inSelectedVhost } from "../state.js";
 
 const stateNames = { Ongoing: "open", PrepareCommit: "committing", PrepareAbort: "aborting" };
 
-function abortTransaction({ vhost, transactional_id: id, started_at, topics }) {
-  confirm({
+function abortTransaction({ vhost, transactional_id: id, started_at }) {
+  confirmDiscard({
     title: `Abort the transaction of ${id}?`,
-    text:
-      `What it has written${topics.length ? ` to ${topics.join(", ")}` : ""} is never delivered, and its offsets are not committed.` +
-      " Its producer gets an error and must start again.",
+    vhost,
     action: "Abort",
-    done: "Aborted the transaction.",
-    run: () => request("POST", withQuery(path`transactions/${vhost}/${id}/abort`, { started_at })),
+    method: "POST",
+    url: withQuery(path`transactions/${vhost}/${id}/abort`, { started_at }),
+    done: "Aborted the transaction",
   });
 }
 
