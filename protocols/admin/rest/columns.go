@@ -11,6 +11,7 @@ import (
 type RowEncoder struct {
 	columns [][]string // paths of JSON names; nil for all fields
 	buf     bytes.Buffer
+	fields  map[string]json.RawMessage // of the last row, kept for its capacity
 }
 
 // NewRowEncoder returns an encoder for the value of the parameter columns, which may be empty.
@@ -31,14 +32,24 @@ func (e *RowEncoder) Encode(row any) ([]byte, error) {
 		return text, err
 	}
 
-	var all map[string]any
-	if err := json.Unmarshal(text, &all); err != nil {
+	// Decoding the values of all fields would take most of the time of a long list.
+	clear(e.fields)
+	if err := json.Unmarshal(text, &e.fields); err != nil {
 		return nil, fmt.Errorf("encode response: %w", err)
 	}
 
 	kept := map[string]any{}
 	for _, path := range e.columns {
-		pick(kept, all, path)
+		raw, ok := e.fields[path[0]]
+		if !ok {
+			continue
+		}
+
+		var value any
+		if err := json.Unmarshal(raw, &value); err != nil {
+			return nil, fmt.Errorf("encode response: %w", err)
+		}
+		pick(kept, map[string]any{path[0]: value}, path)
 	}
 	return e.encodeWhole(kept)
 }

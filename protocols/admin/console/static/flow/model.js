@@ -27,7 +27,7 @@ const columns = {
   exchanges: "name,type,internal,alternate_exchange,log,message_stats.publish_in,message_stats.publish_in_details",
   bindings: "source,destination,destination_type,routing_key",
   topics: "name,kind,queue,publish_rate,messages",
-  queues: "name,type,arguments,effective_policy_definition,messages,message_stats.publish_details",
+  queues: "name,type,arguments,effective_policy_definition,messages",
   groups: "name,kind,topics,members,lag",
   consumers: "queue.name,protocol",
 };
