@@ -9,7 +9,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -24,8 +23,10 @@ func (s *Server) exchangeInfo(x *kernel.Exchange, traffic map[status.ExchangeNam
 	stats.In, stats.InDetails = counter(m, statuspb.Published)
 	stats.Out, stats.OutDetails = counter(m, statuspb.Routed)
 	applied := s.exchangePolicy(x)
-	value, _ := policy.Value(applied, policy.AlternateExchange)
-	alternate, _ := value.(string)
+	var alternate string
+	if applied != nil {
+		alternate, _ = fieldtable.ObjectOf(applied.Definition)[kernel.ArgAlternate].(string)
+	}
 	return api.Exchange{
 		Name:         x.Name,
 		VHost:        x.Tenant,

@@ -33,8 +33,12 @@ func dialPump(t *testing.T, b *harness.Broker, clean bool, filters ...string) {
 
 func TestDeniedSubscriptionsAreMarked(t *testing.T) {
 	ofSession := map[string]string{
-		"dev/pump/state": "", "dev/all/cmd": "all", "dev/pump/secret/key": "all", "dev/pump/secret/+": "all",
-		"other/#": "all", "dev/+/cmd": "some",
+		"dev/pump/state":      "",
+		"dev/all/cmd":         "all",
+		"dev/pump/secret/key": "all",
+		"dev/pump/secret/+":   "all",
+		"other/#":             "all",
+		"dev/+/cmd":           "some",
 	}
 	ofTopics := map[string]map[string]string{
 		"dev/pump/state":      {"dev/pump/state": ""},
