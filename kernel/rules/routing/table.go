@@ -248,6 +248,13 @@ func (t *Table) BindAs(b kernel.Binding, author Author) (*Table, bool) {
 	if !ok || !t.HasTarget(&b) || t.HasBinding(b) {
 		return t, false
 	}
+
+	// Bindings share the bytes of these names, so that comparing many of them reads little memory.
+	b.Exchange = e.Name
+	if queue, ok := t.topics.Get(b.Queue); ok {
+		b.Queue = queue.Name
+	}
+
 	c, n := *t, newEdge(e.kind, b)
 	n.author = author
 	c.exchanges = c.exchanges.Put(b.Exchange, e.bind(n))

@@ -17,7 +17,7 @@ func SortRange[Row any](rows []Row, from, to int, compare func(a, b Row) int) {
 	}
 
 	// Afterwards, rows[:less] precede the pivot, and rows[greater:] follow it.
-	pivot := rows[rand.IntN(len(rows))]
+	pivot := choosePivot(rows, from, to, compare)
 	less, greater := 0, len(rows)
 	for i := 0; i < greater; {
 		switch order := compare(rows[i], pivot); {
@@ -35,4 +35,25 @@ func SortRange[Row any](rows []Row, from, to int, compare func(a, b Row) int) {
 
 	SortRange(rows[:less], from, to, compare)
 	SortRange(rows[greater:], from-greater, to-greater, compare)
+}
+
+// choosePivot returns a row that is likely to lie just outside the range, on the side where most rows are. One pass then
+// discards most of those.
+func choosePivot[Row any](rows []Row, from, to int, compare func(a, b Row) int) Row {
+	const samples = 32
+	if len(rows) < samples*samples {
+		return rows[rand.IntN(len(rows))]
+	}
+
+	sample := make([]Row, samples)
+	for i := range sample {
+		sample[i] = rows[rand.IntN(len(rows))]
+	}
+	slices.SortFunc(sample, compare)
+
+	at := from*samples/len(rows) - 1
+	if from < len(rows)-to {
+		at = to*samples/len(rows) + 1
+	}
+	return sample[min(max(at, 0), samples-1)]
 }

@@ -27,3 +27,21 @@ func TestSortRangeAgreesWithACompleteSort(t *testing.T) {
 		}
 	})
 }
+
+func TestSortRangeOfALongList(t *testing.T) {
+	const length = 5000
+	for _, r := range [][2]int{{0, 100}, {100, 200}, {2450, 2550}, {4900, 5100}, {1, length - 1}} {
+		rows := make([]int, length)
+		for i := range rows {
+			rows[i] = i * 7919 % length // a permutation
+		}
+
+		SortRange(rows, r[0], r[1], cmp.Compare[int])
+
+		for i := r[0]; i < min(r[1], length); i++ {
+			if rows[i] != i {
+				t.Fatalf("range %v: got %d at position %d, want %d", r, rows[i], i, i)
+			}
+		}
+	}
+}
