@@ -141,7 +141,12 @@ func discardCases() []discardCase {
 			s.queue("$share/g/shared", 0, nil)
 			s.publish("", "shared", 3, nil)
 		}},
-		{api.RewindGroup.Declaration, "groups/%2F/skipped/rewind", object{"to": "end"}, func(s discardScene) { s.queue("skipped", 3, nil) }},
+		{
+			api.RewindGroup.Declaration,
+			"groups/%2F/skipped/rewind",
+			object{"to": "end"},
+			func(s discardScene) { s.queue("skipped", 3, nil) },
+		},
 		{api.RewindGroup.Declaration, "groups/%2F/readers/rewind", object{"to": "end"}, func(s discardScene) {
 			s.queue("read", 5, nil)
 			s.commit("readers", "read", 2)

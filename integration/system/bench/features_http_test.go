@@ -24,13 +24,21 @@ func (r *featureRun) definitions(queues, bindings int) object {
 	queueList, bindingList := []object{}, []object{}
 	for _, name := range numbered("q%d", queues) {
 		queueList = append(queueList, object{
-			"vhost": r.tenant, "name": name, "durable": true, "auto_delete": false, "arguments": object{"x-queue-type": "quorum"},
+			"vhost":       r.tenant,
+			"name":        name,
+			"durable":     true,
+			"auto_delete": false,
+			"arguments":   object{"x-queue-type": "quorum"},
 		})
 	}
 	for i, key := range numbered("customer.%d.*", bindings) {
 		bindingList = append(bindingList, object{
-			"vhost": r.tenant, "source": "amq.topic", "routing_key": key, "arguments": object{},
-			"destination": fmt.Sprint("q", i%queues), "destination_type": "queue",
+			"vhost":            r.tenant,
+			"source":           "amq.topic",
+			"routing_key":      key,
+			"arguments":        object{},
+			"destination":      fmt.Sprint("q", i%queues),
+			"destination_type": "queue",
 		})
 	}
 	return object{"queues": queueList, "bindings": bindingList}

@@ -91,16 +91,16 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 
 func TestFeaturesListTheirGaps(t *testing.T) {
 	cell := func(row, broker string, usual, tenfold float64) results.Cell {
-		return results.Cell{Row: "s: " + row, Broker: broker, Figures: map[results.Figure]results.Runs{
-			results.UsualSize: {1000}, results.UsualTime: {usual}, results.TenfoldTime: {tenfold},
-		}}
+		figures := map[results.Figure]results.Runs{results.UsualSize: {1000}, results.UsualTime: {usual}, results.TenfoldTime: {tenfold}}
+		return results.Cell{Row: "s: " + row, Broker: broker, Figures: figures}
 	}
-	r := renderer{file: &results.File{Parts: []results.Part{{Name: "features", Cells: []results.Cell{
+	cells := []results.Cell{
 		cell("Level", results.Trivium, 10, 150), cell("Level", results.RabbitMQ, 9.5, 150),
 		cell("Slower", results.Trivium, 10, 100), cell("Slower", results.RabbitMQ, 20, 50),
 		cell("Growing", results.Trivium, 10, 160),
 		cell("Synced", results.Trivium, 10, 100), cell("Synced", results.Mosquitto, 1, 10),
-	}}}}}
+	}
+	r := renderer{file: &results.File{Parts: []results.Part{{Name: "features", Cells: cells}}}}
 
 	gaps, all, _ := strings.Cut(r.features(), "All operations")
 

@@ -117,7 +117,13 @@ var parts = []part{
 		needs:     []*need{superuser, rabbitMQ},
 		args:      []string{"-only", "Confirm through|failover"},
 	},
-	{name: "features", minutes: 6, benchmark: "Features", needs: []*need{superuser, rabbitMQ, mosquitto, mosquittoClients}, trial: "-scale 0.1"},
+	{
+		name:      "features",
+		minutes:   6,
+		benchmark: "Features",
+		needs:     []*need{superuser, rabbitMQ, mosquitto, mosquittoClients},
+		trial:     "-scale 0.1",
+	},
 
 	{name: "perftest", benchmark: "PerfTest", needs: []*need{rabbitMQ, perfTest}},
 	{name: "consuming", benchmark: "Consuming", trial: "-backlog 20000"},
