@@ -7,8 +7,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
@@ -180,16 +178,14 @@ func previewDeleteExchange(c *caller, req *api.DeleteExchangeRequest) (*api.Disc
 	c.addUsersOfExchange(p, &x)
 
 	bindings := 0
-	c.s.status.EachBindingFrom(x.Tenant, x.Name, func(b *kernel.Binding) {
-		bindings++
-		p.addBinding(b.Exchange, b.Queue, b.Key)
-	})
-	c.s.broker.View.State().BindingsTo(x.Tenant, x.Name, true, func(b *catalog.Binding) {
-		if b.Exchange != x.Name {
-			bindings++
-			p.addBinding(b.Exchange, x.Name, b.Key)
-		}
-	})
+	for _, from := range c.s.status.Exchanges(x.Tenant) {
+		c.s.status.EachBindingFrom(x.Tenant, from.Name, func(b *kernel.Binding) {
+			if from.Name == x.Name || (b.ToExchange && b.Queue == x.Name) {
+				bindings++
+				p.addBinding(from.Name, b.Queue, b.Key)
+			}
+		})
+	}
 	p.addEffect("The exchange is deleted with %s, and publishing to it will fail.", counted(bindings, "binding"))
 
 	if x.Type != kernel.Delayed {
@@ -218,7 +214,7 @@ func (c *caller) addUsersOfExchange(p discardPreview, x *kernel.Exchange) {
 		}
 	}
 	for _, other := range c.s.status.Exchanges(x.Tenant) {
-		if c.s.alternateOf(&other) == x.Name {
+		if c.s.exchangeInfo(&other, nil).Alternate == x.Name {
 			p.addDependent("exchange", other.Name, "sends its unroutable messages here")
 		}
 	}
@@ -238,13 +234,4 @@ func (c *caller) addUsersOfExchange(p discardPreview, x *kernel.Exchange) {
 		}
 		return ""
 	})
-}
-
-// alternateOf returns the alternate exchange that an argument or a policy gives an exchange, or "".
-func (s *Server) alternateOf(x *kernel.Exchange) string {
-	name := x.Text(kernel.ArgAlternate)
-	if policy := s.exchangePolicy(x); name == "" && policy != nil {
-		name, _ = fieldtable.ObjectOf(policy.Definition)[kernel.ArgAlternate].(string)
-	}
-	return name
 }

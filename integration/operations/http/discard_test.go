@@ -311,6 +311,7 @@ func TestPreviewNamesDependents(t *testing.T) {
 	s.queue("direct", 0, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
 	s.queue("by-policy", 0, nil)
 	harness.Must(t, s.ch.QueueBind("dead", "k", "dlx", false, nil))
+	harness.Must(t, s.ch.ExchangeBind("lost", "", "amq.fanout", false, nil))
 	s.api.Must(t, "PUT", "policies/%2F/p", object{"pattern": "^by-policy$", "definition": object{"dead-letter-exchange": "dlx"}})
 	s.api.Must(t, "PUT", "policies/%2F/a", object{"pattern": "^shop$", "definition": object{"alternate-exchange": "lost"}})
 	s.api.Must(t, "PUT", "exchanges/%2F/shop/log", object{})
@@ -332,7 +333,7 @@ func TestPreviewNamesDependents(t *testing.T) {
 		{s, "topics/%2F/shop.log", "exchange log shop, group audit"},
 		{asEve, "topics/%2F/shop.log", "exchange log shop, group "},
 		{s, "exchanges/%2F/dlx", "binding dlx -> dead, queue by-policy"},
-		{s, "exchanges/%2F/lost", "exchange shop, shovel copy"},
+		{s, "exchanges/%2F/lost", "binding amq.fanout -> lost, exchange shop, shovel copy"},
 		{s, "vhosts/%2F", "shovel copy"},
 	} {
 		var names []string
