@@ -35,7 +35,11 @@ func (c *conn) recordDeniedDelivery(sub *subscriber, topic string) {
 	reason := fmt.Sprintf("the subscription '%.*s' misses the messages on topics that the user may not read", maxEventTopic, sub.filter)
 	var cause error
 	if !kernel.HasWildcard(sub.filter) {
-		reason = fmt.Sprintf("the subscription '%.*s' gets no messages, because the user may not read that topic", maxEventTopic, sub.filter)
+		reason = fmt.Sprintf(
+			"the subscription '%.*s' gets no messages, because the user may not read that topic",
+			maxEventTopic,
+			sub.filter,
+		)
 		cause = &kernel.Error{Code: kernel.CodeAccessRefused, Cause: kernel.CauseDenied, Detail: reason}
 	}
 	c.record(clientevent.DeliveryDenied, reason, cause)

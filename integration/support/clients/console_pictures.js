@@ -12,7 +12,7 @@ const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 async function take(page, name, hash, [width, height], text) {
   await page.setViewportSize({ width, height });
   await page.goto(`${origin}/#/${hash}`);
-  await page.getByText(text).first().waitFor();
+  await page.getByText(text).filter({ visible: true }).first().waitFor();
   await page.mouse.move(0, 0);
   await sleep(6000); // for the rates of a second poll
   await page.screenshot({ path: `${__dirname}/../../../docs/images/${name}.png` });
@@ -58,12 +58,12 @@ async function causeTwoProblems() {
 run(async (page) => {
   await page.getByRole("button", { name: "Dismiss the first steps" }).click();
   await sleep(45000); // for the charts
-  await take(page, "flow-map", "flow", [1280, 700], "jobs.dead");
+  await take(page, "flow-map", "flow", [1280, 700], "orders.log");
   await take(page, "topic-tree", "tree?topic=sensor/3/temperature", [1280, 900], "stored messages, then live");
 
   await causeTwoProblems();
   await startShipments();
   await sleep(25000);
-  await take(page, "console", "queues/%2F/shipments", [1360, 780], "reports-1");
-  await take(page, "overview", "", [1360, 700], "Dead letters are stuck");
+  await take(page, "console", "queues/%2F/shipments", [1440, 820], "reports-1");
+  await take(page, "overview", "", [1360, 770], "Dead letters are stuck");
 });
