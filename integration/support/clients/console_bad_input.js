@@ -9,6 +9,9 @@ async function checkNamesAndTags(page) {
   const forms = [
     ["vhosts", "Create tenant", "Create", {}],
     ["roles", "Create role", "Create", {}],
+    ["queues", "Create queue", "Create", {}],
+    ["topics", "Create topic", "Create", {}],
+    ["exchanges", "Create exchange", "Create", {}],
     ["policies", "Create policy", "Save", { Pattern: "a", Definition: "{}" }],
     ["routes", "Create route", "Save", { Topic: "a" }],
     ["shovels", "Create shovel", "Create", { "Source name": "a" }],
@@ -71,7 +74,7 @@ async function checkImports(page) {
     const buffer = Buffer.from(typeof content === "string" ? content : JSON.stringify(content));
     return page.locator("input[type=file]").setInputFiles({ name: "export.json", mimeType: "application/json", buffer });
   };
-  const webhook = { component: "shovel", vhost: "/", name: "hook", value: { "src-queue": "a", "dest-uri": `${origin}/REDACTED` } };
+  const webhook = { component: "shovel", vhost: "/", name: "hook", user: "guest", value: { "src-queue": "a", "dest-uri": `${origin}/REDACTED` } };
   const twoTenants = { queues: [{ name: "one", vhost: "a" }, { name: "two", vhost: "b" }], users: [{ name: "zoe", tags: "" }] };
 
   await visit("definitions?tenant=%2F");
@@ -82,12 +85,15 @@ async function checkImports(page) {
   await submit("Merge", {}, "Imported the definitions.");
   assert.deepStrictEqual(await api("GET", "queues?columns=name&sort=name"), [{ name: "one" }, { name: "two" }]);
 
+  await api("PUT", "users/olga", { password: "secret", tags: "administrator" });
+  await button("Log out").click();
+  await logIn(page, "olga", "secret");
   await visit("definitions");
-  await choose({ users: [{ name: "guest", password: "another", tags: "administrator" }], parameters: [webhook] });
+  await choose({ users: [{ name: "olga", password: "another", tags: "administrator" }], parameters: [webhook] });
   await submit("Import", {}, "so log in again");
   await page.locator(".notifications").getByText("it is created stopped").waitFor();
   await button("Dismiss").click();
-  await logIn(page, "guest", "another");
+  await logIn(page, "olga", "another");
   const banner = page.getByText("export.json was imported, with these warnings");
   await banner.waitFor();
 

@@ -87,16 +87,19 @@ const cases = [
     url: "topics/%2F/events",
     first: { retention_ms: 3600000 },
     columns: "retention_ms",
+    create: ["topics", "Create topic", "Create", { Name: "events" }],
   },
   {
     url: "queues/%2F/source",
     first: { durable: true },
     columns: "arguments",
+    create: ["queues", "Create queue", "Create", { Name: "source" }],
   },
   {
     url: "exchanges/%2F/shop",
     first: { type: "direct", durable: true },
     columns: "type",
+    create: ["exchanges", "Create exchange", "Create", { Name: "shop" }],
   },
   {
     url: "routes/%2F/commands",

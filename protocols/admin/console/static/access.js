@@ -1,5 +1,5 @@
 // Changes of users, roles and permissions, which first ask the broker what they would stop.
-import { request } from "./api.js";
+import { request, session } from "./api.js";
 import { plural } from "./format.js";
 
 const shown = 10;
@@ -37,3 +37,7 @@ export function accessSubmitter() {
     await request(method, url, { body, headers });
   };
 }
+
+/** Reads the user's own tags again after a change. The session ends only if the broker refuses it. */
+export const reloadSession = () =>
+  request("GET", "session").then(session.set, (error) => error.status === 401 && session.set(null));

@@ -1,6 +1,7 @@
 // Export and import of definitions.
 import { useRef } from "../lib/preact-hooks.js";
-import { path, request, restoreSession, session, withQuery } from "../api.js";
+import { reloadSession } from "../access.js";
+import { path, request, session, withQuery } from "../api.js";
 import { Alert, Button, Card, Page, html } from "../components.js";
 import { notify, openForm } from "../dialogs.js";
 import { bytes, plural } from "../format.js";
@@ -39,7 +40,7 @@ async function importFile(url, file) {
   const warnings = ((await send(url, file))?.warnings ?? []).map(describeProblem);
   lastImport.set({ user, file: file.name, warnings });
 
-  await restoreSession();
+  await reloadSession();
   if (session.get()) return "Imported the definitions.";
   const details = [`The file has replaced the password or the tags of ${user}, so log in again.`];
   return { text: "Imported the definitions.", warnings, details };

@@ -1,6 +1,6 @@
 // Roles and external identities.
-import { accessChange, accessSubmitter } from "../access.js";
-import { path, request, restoreSession, useApi } from "../api.js";
+import { accessChange, accessSubmitter, reloadSession } from "../access.js";
+import { path, request, useApi } from "../api.js";
 import {
   Badge,
   Button,
@@ -51,7 +51,7 @@ const editRole = (name) =>
     fields: roleFields(role),
     async submit(values) {
       await save({ ...role, ...values });
-      await restoreSession(); // the user may have the role
+      await reloadSession(); // the user may have the role
       return `Saved ${name}.`;
     },
   }));

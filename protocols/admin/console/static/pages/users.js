@@ -1,6 +1,6 @@
 // Users, their permissions, and tenants.
-import { accessChange, accessSubmitter } from "../access.js";
-import { path, request, restoreSession, session, useApi } from "../api.js";
+import { accessChange, accessSubmitter, reloadSession } from "../access.js";
+import { path, request, session, useApi } from "../api.js";
 import { Badge, Button, Card, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { confirmDiscard } from "../discard.js";
@@ -73,7 +73,7 @@ function editUser(name) {
     async submit(values) {
       await save(userBody(values), path`users/${name}`);
       if (name !== session.get()?.name && session.get()) return `Saved ${name}.`;
-      await restoreSession();
+      await reloadSession();
       return session.get() ? `Saved ${name}.` : `Saved ${name}. That has ended your login.`;
     },
   });
