@@ -146,7 +146,8 @@ func TestABrokenDefinitionsFileNamesItsCause(t *testing.T) {
 
 		file := filepath.Join(t.TempDir(), "definitions")
 		harness.Must(t, os.WriteFile(file, []byte(text), 0o600))
-		if out, code := trivium(t, "definitions", "import", file); code == 0 || !strings.Contains(strings.ReplaceAll(out, "tenant '", "vhost '"), want) {
+		out, code := trivium(t, "definitions", "import", file)
+		if code == 0 || !strings.Contains(strings.ReplaceAll(out, "tenant '", "vhost '"), want) {
 			t.Errorf("command line with %q: got the exit code %d and %q, want a failure with %q", text, code, out, want)
 		}
 	}
