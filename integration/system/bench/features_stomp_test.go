@@ -36,14 +36,14 @@ func (r *featureRun) dialSTOMP() stompClient {
 	c := stompClient{stompConn{socket, bufio.NewReaderSize(socket, 64<<10)}, r}
 	r.must(c.write(stomptest.Encode("CONNECT", "",
 		"login", harness.ClusterUser, "passcode", harness.ClusterPassword, "accept-version", "1.2", "host", r.tenant)))
-	c.next("CONNECTED")
+	c.skip("CONNECTED")
 	return c
 }
 
-func (c stompClient) next(command string) *stomptest.Frame {
-	f, err := c.expect(command)
+// skip reads a frame that must have a command.
+func (c stompClient) skip(command string) {
+	_, err := c.expect(command)
 	c.r.must(err)
-	return f
 }
 
 // request sends n frames without waiting, and reads a receipt for each.
@@ -56,7 +56,7 @@ func (c stompClient) request(n int, frame func(i int) string) {
 	var writer errgroup.Group
 	writer.Go(func() error { return c.write(frames.String()) })
 	for range n {
-		c.next("RECEIPT")
+		c.skip("RECEIPT")
 	}
 	c.r.must(writer.Wait())
 }
@@ -75,7 +75,9 @@ func (c stompClient) listen(n int) {
 func (c stompClient) drain(queue string, n int) {
 	c.r.must(c.write(stompSubscribe(queue, "/amq/queue/"+queue)))
 	for range n {
-		c.r.must(c.write(stomptest.Encode("ACK", "", "id", c.next("MESSAGE").Headers["ack"])))
+		m, err := c.expect("MESSAGE")
+		c.r.must(err)
+		c.r.must(c.write(stomptest.Encode("ACK", "", "id", m.Headers["ack"])))
 	}
 }
 
@@ -111,7 +113,7 @@ func stompDeadWorker(r *featureRun, n int) {
 	r.declare("jobs", "idle").publish("", "jobs", 1, job(100))
 	worker := r.dialSTOMP()
 	r.must(worker.write(stompSubscribe("jobs", "/amq/queue/jobs")))
-	worker.next("MESSAGE")
+	worker.skip("MESSAGE")
 	r.measure("Subscribe N times to a queue", func() { worker.listen(n) })
 
 	deliveries := r.dialAMQP(r.follower).consume("jobs", nil)

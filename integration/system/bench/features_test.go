@@ -138,8 +138,6 @@ func (r *featureRun) must(err error) {
 	harness.Must(r, err)
 }
 
-func (r *featureRun) isTrivium() bool { return r.binary != "" }
-
 func (r *featureRun) createTenant() {
 	r.call("PUT", "vhosts/{tenant}", `{}`)
 	r.call("PUT", "permissions/{tenant}/"+harness.ClusterUser, `{"configure":".*","write":".*","read":".*"}`)
