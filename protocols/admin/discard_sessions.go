@@ -71,9 +71,10 @@ func previewDeleteRetained(c *caller, req *api.RetainedPath) (*api.DiscardPrevie
 	return p.DiscardPreview, err
 }
 
-// addSessionsOf counts the messages in the MQTT sessions of a user, in all tenants.
-func (c *caller) addSessionsOf(p discardPreview, user string) (sessions int, err error) {
-	l, err := newSessionList(c, &api.ListMQTTSessionsRequest{User: user}, api.ListOptions{})
+// addSessions counts the messages in some MQTT sessions. It asks for each session, because the totals of a tenant are a
+// few seconds old. It returns uncounted if it lacks an answer. The caller has reserved sessionListMemory.
+func (c *caller) addSessions(p discardPreview, which *api.ListMQTTSessionsRequest, uncounted error) (sessions int, err error) {
+	l, err := newSessionList(c, which, api.ListOptions{})
 	if err != nil {
 		return 0, err
 	}
@@ -85,14 +86,14 @@ func (c *caller) addSessionsOf(p discardPreview, user string) (sessions int, err
 		}
 		for _, s := range c.describeSessions(some, false) {
 			if s.Incomplete {
-				return 0, notCounted("user", user)
+				return 0, uncounted
 			}
 			p.Messages += s.Ready + s.Unacked
 			sessions++
 		}
 	}
 	if len(l.scan.Missing) > 0 {
-		return 0, notCounted("user", user)
+		return 0, uncounted
 	}
 	return sessions, nil
 }
@@ -110,7 +111,7 @@ func (c *caller) previewEndOfUsers(users ...string) (*api.DiscardPreview, error)
 			p.addDependent(strings.ReplaceAll(o.Kind, "_", " "), o.Name, "in tenant '"+o.VHost+"' "+o.Effect)
 		}
 
-		n, err := c.addSessionsOf(p, user)
+		n, err := c.addSessions(p, &api.ListMQTTSessionsRequest{User: user}, notCounted("user", user))
 		if err != nil {
 			return nil, err
 		}

@@ -43,18 +43,26 @@ func previewDeleteVHost(c *caller, req *api.TenantPath) (*api.DiscardPreview, er
 		p.addDependent("route", g.Spec.Route.Name, "is deleted")
 	}
 
+	if err := c.Reserve(sessionListMemory); err != nil {
+		return nil, err
+	}
+	sessions, err := c.addSessions(p, &api.ListMQTTSessionsRequest{TenantPath: *req}, notCounted("tenant", vhost))
+	if err != nil {
+		return nil, err
+	}
+	inSessions := p.Messages
+
 	retained, err := c.s.broker.Retained.Count(c.ctx, tenant)
-	sessions := c.s.status.CountSessions(c.ctx, vhost)
 	delayed, isDelayedKnown := c.delayedIn(vhost)
-	if err != nil || sessions.Incomplete || len(sessions.Missing) > 0 || !isDelayedKnown {
+	if err != nil || !isDelayedKnown {
 		return nil, notCounted("tenant", vhost)
 	}
 	if err := c.addLogsOfTenant(p, vhost); err != nil {
 		return nil, err
 	}
 
-	p.Messages += sessions.Messages + int64(retained) + delayed
-	p.addEffect("It has %s with %s, %s and %s.", counted(sessions.Sessions, "MQTT session"), counted(sessions.Messages, "message"),
+	p.Messages += int64(retained) + delayed
+	p.addEffect("It has %s with %s, %s and %s.", counted(sessions, "MQTT session"), counted(inSessions, "message"),
 		counted(retained, "retained message"), counted(delayed, "delayed message"))
 	p.addEffect("Its exchanges, consumer groups, shovels, routes, policies and permissions are deleted too.")
 	return p.DiscardPreview, nil

@@ -219,6 +219,18 @@ func TestDiscardingRequestsLoseNoMoreThanAgreed(t *testing.T) {
 	}
 }
 
+func TestDeletionOfATenantCountsTheNewestMessagesOfItsSessions(t *testing.T) {
+	t.Parallel()
+	s := newDiscardScene(t, harness.Start(t).Addresses)
+	s.session("meter", "ann", 25)
+
+	s.api.Expect(t, http.StatusConflict, "DELETE", "vhosts/%2F?max_discard=24", nil)
+
+	if got := s.preview("DELETE", "vhosts/%2F", nil).Messages; got != 25 {
+		t.Errorf("got %d messages in the preview, want 25", got)
+	}
+}
+
 func TestMistakenDiscardLimitsChangeNothing(t *testing.T) {
 	s, name := newDiscardScene(t, shared), harness.Name("kept")
 	s.queue(name, 1, nil)
