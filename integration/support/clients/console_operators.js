@@ -53,13 +53,29 @@ async function editWebhook(page) {
   assert.deepStrictEqual((await api("GET", url)).value, { ...value, "dest-max-attempts": 7 });
 
   await button("Edit").click();
+  const otherSettings = await field("Other settings").inputValue();
+  await refuse("Save", { "Other settings": otherSettings.replace("fire", "flood") }, "let the shovel move its waiting messages first");
+  await dialog.getByText("1 waited when this form opened").waitFor();
+  await field("Other settings").fill(otherSettings);
+  await field("Messages").selectOption({ label: "With a text" });
+  await dialog.getByText("1 waited when this form opened").waitFor();
+  await field("Messages").selectOption({ label: "All" });
+  await api("PUT", url, { value: { ...value, "dest-max-attempts": 7, "dest-uri": `${first.url}/moved` }, stopped: true });
+  await refuse("Save", { URL: `${first.url}/mine` }, "The URL was changed after this form opened.");
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  await button("Edit").click();
   await refuse("Save", { URL: `${second.url}/new` }, "Confirm this, or replace the secrets");
+  await api("PUT", url, {
+    value: { ...(await api("GET", url)).value, "dest-headers": { Authorization: "Bearer three" } },
+    stopped: true,
+  });
   await submit("Save", { "Use the stored secrets and headers for this other server": true }, "Saved alarms.");
   const arrival = once(second.server, "request");
   await button("Start alarms").click();
   await submit("Start", {}, "Started alarms.");
   const [request] = await arrival;
-  assert.deepStrictEqual([request.url, request.headers.authorization], ["/new", "Bearer two"]);
+  assert.deepStrictEqual([request.url, request.headers.authorization], ["/new", "Bearer three"]);
   assert.match(request.headers["webhook-signature"], /^v1,/);
 
   // An import leaves the secrets out, and the form asks for them.

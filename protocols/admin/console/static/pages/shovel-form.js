@@ -318,28 +318,63 @@ function checkSecrets(v, secrets) {
 const pickHeader = (v, secrets, name) =>
   v.fixed[name] === redacted ? (secrets["dest-headers"]?.[name] ?? redacted) : v.fixed[name];
 
+/** Returns the field by which the user agrees that a changed filter also applies to the messages that wait. */
+function backlogField(old, waiting) {
+  const known =
+    waiting >= 0 ? `${waiting.toLocaleString("en-US")} waited when this form opened` : "their number is unknown";
+  const hasNewFilter = (v) => v.by !== "all" && JSON.stringify(filterOf(v)) !== JSON.stringify(filterOf(old));
+  const mayHaveNewRawFilter = (v) => v.more.includes("src-filter") && v.more !== JSON.stringify(old.more);
+  return {
+    name: "discards",
+    label: `Discard the waiting messages that do not match (${known})`,
+    type: "checkbox",
+    value: false,
+    when: (v) => isCopied(v) && (hasNewFilter(v) || mayHaveNewRawFilter(v)),
+    check: (isTicked) => !isTicked && "Confirm this, or let the shovel move its waiting messages first.",
+  };
+}
+
 /**
  * Opens the form of an existing shovel.
  * @param {{vhost: string, name: string}} shovel
  */
 export function editShovel({ vhost, name }) {
   const url = definitionUrl({ vhost, name });
+  async function readSecrets(definition) {
+    const hasWebhook = /^http/.test(definition?.["dest-uri"] ?? "");
+    return hasWebhook ? (await request("GET", url)).value : {};
+  }
+  const webhookUrl = (secrets) => [secrets["dest-uri"]].flat()[0];
+
   async function load() {
     const { current, etag } = await read(`${url}?redact=true`);
-    const hasWebhook = /^http/.test(current?.value["dest-uri"] ?? "");
-    const secrets = hasWebhook ? (await request("GET", url)).value : {};
-    return { current: current && { ...current, secrets }, etag };
+    if (!current) return { current, etag };
+
+    const status = await request("GET", path`shovels/vhost/${vhost}/${name}`);
+    const waiting = status.lag ?? status.collected ?? -1;
+    return { current: { ...current, waiting, shownUrl: webhookUrl(await readSecrets(current.value)) }, etag };
   }
 
-  function describeForm({ value: definition, user, stopped, secrets }, save) {
-    const old = { ...valuesOf(definition, vhost, [secrets["dest-uri"]].flat()[0]), user };
+  function describeForm({ value: definition, user, stopped, waiting, shownUrl }, save) {
+    const old = { ...valuesOf(definition, vhost, shownUrl), user };
+    const fields = settingFields(old);
+    fields.splice(
+      fields.findIndex((field) => field.name === "destKind"),
+      0,
+      backlogField(old, waiting),
+    );
     return {
       title: `Edit ${name}`,
       tenant: vhost,
       text: `It keeps its position unless you change its source.${hasRole("administrator") ? "" : " It gets your permissions."}`,
       action: "Save",
-      fields: settingFields(old),
+      fields,
       async submit(v) {
+        // The ETag covers no secret, and the path of the URL is one. They may have changed since the form opened.
+        const secrets = await readSecrets(definition);
+        if (v.url !== shownUrl && webhookUrl(secrets) !== shownUrl) {
+          throw new FieldError("url", "The URL was changed after this form opened. Cancel, and edit the shovel again.");
+        }
         if (isWebhook(v)) checkSecrets(v, secrets);
         const edited = withEdits(definition, old, { ...v, vhost });
         await save({ user: v.user, stopped, value: isWebhook(v) && v.resend ? withSecrets(edited, secrets) : edited });
