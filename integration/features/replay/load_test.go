@@ -219,10 +219,11 @@ func TestRandomMessagesComeBackEqual(t *testing.T) {
 		for i, got := range s.read(queue, count) {
 			want := originals[i]
 			isFromMQTT, isFromKafka := i%protocols == protocols-2, i%protocols == protocols-1
+			isFromAMQP := !isFromKafka && !isFromMQTT
 			switch {
 			case queue == "fetched" && !isFromKafka: // a Kafka producer cannot set the types and properties of AMQP
 				got.delivery = want.delivery
-			case queue == "drained" && !isFromKafka && !isFromMQTT, queue == "searched" && string(want.key) == "from": // it had no key of its own
+			case queue == "drained" && isFromAMQP, queue == "searched" && string(want.key) == "from": // it had no key of its own
 				got.key = want.key
 			}
 			if want.value == nil && (queue == "searched" || queue == "drained") { // over AMQP, a tombstone is a header

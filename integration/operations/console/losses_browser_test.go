@@ -7,4 +7,6 @@ func TestBrowserCountsLosses(t *testing.T) { onOneNodeAndWithOneHung(t, "console
 
 // TestBrowserShowsTrueMessageStates uses the pages of queues, messages and Kafka groups; see
 // integration/support/clients/console_messages.js.
-func TestBrowserShowsTrueMessageStates(t *testing.T) { onOneNodeAndWithOneHung(t, "console_messages.js") }
+func TestBrowserShowsTrueMessageStates(t *testing.T) {
+	onOneNodeAndWithOneHung(t, "console_messages.js")
+}

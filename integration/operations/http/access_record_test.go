@@ -46,6 +46,7 @@ var sampleBodies = [][2]string{
 	{`^POST .*/isolate$`, `{"vhost":"own","name":"x"}`},
 	{`^POST /api/bindings/`, `{"routing_key":"x"}`},
 	{`^POST /api/packet-traces`, `{"client_id":"x","seconds":1}`},
+	{`^(PUT|POST) /api/definitions`, `{"queues":[]}`},
 	{`^PUT .*/log$`, `{"topic":"events"}`},
 	{`^PUT .*/config$`, `{"config":{"retention.ms":"60000"}}`},
 	{`^PUT .*/leader$`, `{"node":"1"}`},

@@ -140,6 +140,7 @@ func (c *checker) createSamples() {
 			`{"mqtt":[{"effect":"allow","access":"readwrite","filter":"#"},{"effect":"deny","others":true}]}`},
 		{"POST", "rules/{vhost}/{user}", `{"acls":[{"effect":"allow","access":"read","resource":"topic","name":"a"}]}`},
 		{"PUT", "user-limits/{user}/{name}", `{"value":10}`},
+		{"PUT", "vhost-limits/{vhost}/{name}", `{"value":1000}`},
 		{"PUT", "quotas", `{"vhost":"/","limits":{"max-queues":100}}`},
 		{"PUT", "exchanges/{vhost}/{name}", `{"type":"topic","durable":true}`},
 		{"PUT", "exchanges/{vhost}/{name}/log", `{"topic":"events"}`},
@@ -222,6 +223,7 @@ func (c *checker) readAll(skip *regexp.Regexp) {
 func checkResponses(t *testing.T, at harness.Addresses, skip string) {
 	c := newChecker(t, at.API())
 	c.arguments["user-limits/name"] = "max-connections"
+	c.arguments["vhost-limits/name"] = "max-connections"
 	_, c.arguments["port"], _ = strings.Cut(at.AMQP, ":")
 	c.api.Must(t, "PUT", "exchanges/%2F/second", `{"type":"fanout"}`)
 

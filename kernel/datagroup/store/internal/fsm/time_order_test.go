@@ -80,7 +80,13 @@ func TestNoRecordOfAPeriodLiesBeyondItsEnd(t *testing.T) {
 		order, restored := p.order.Load(), new(Partition)
 		restored.loadTimeOrder(entry.NewDecoder(nil), order.encode(p.newest))
 		if len(order.late) > maxLateRanges || !reflect.DeepEqual(restored.order.Load(), order) || restored.newest != p.newest {
-			t.Fatalf("seed %d: restored %+v from %+v, want the same, with at most %d ranges", seed, restored.order.Load(), order, maxLateRanges)
+			t.Fatalf(
+				"seed %d: restored %+v from %+v, want the same, with at most %d ranges",
+				seed,
+				restored.order.Load(),
+				order,
+				maxLateRanges,
+			)
 		}
 	}
 }
