@@ -273,9 +273,21 @@ export function TenantChoice({ vhost }) {
 /** A search field that reports its text after a pause in typing. */
 export function Search({ label, value = "", onChange }) {
   const [text, setText] = useState(value);
-  useLayoutEffect(() => setText(value), [value]); // a deferred effect would erase what was typed meanwhile
+
+  // The value follows a change a moment later, and must not erase what has been typed meanwhile.
+  const reported = useRef(value);
+  useLayoutEffect(() => {
+    if (value !== reported.current) setText(value);
+    reported.current = value;
+  }, [value]);
+
+  function report() {
+    if (text === reported.current) return;
+    reported.current = text;
+    onChange(text);
+  }
   useEffect(() => {
-    const timer = setTimeout(() => text !== value && onChange(text), 250);
+    const timer = setTimeout(report, 250);
     return () => clearTimeout(timer);
   }, [text]);
   return html`
