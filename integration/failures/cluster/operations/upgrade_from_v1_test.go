@@ -24,7 +24,8 @@ const version1Commit = "98104231914d133da73aedddd5d886601a530270"
 func TestUpgradeFromVersion1(t *testing.T) {
 	clustertest.RequireNemeses(t)
 	old, present := harness.BinaryOfCommit(t, version1Commit), harness.Binary(t)
-	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Binary: old, STOMP: true}, 23)
+	shortLog := []string{"--storage-flush-size", "1MiB"} // so that a node that is behind needs a checkpoint
+	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Binary: old, STOMP: true, Args: shortLog}, 23)
 	first := a.Cluster.Nodes[0]
 	queue := storeWithEveryProtocol(t, first)
 
