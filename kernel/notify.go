@@ -2,14 +2,6 @@ package kernel
 
 import "sync"
 
-// Signal wakes the goroutine that receives from ch, which must have capacity 1. It never blocks.
-func Signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
 // Notifier wakes all its waiters at once. The zero value is ready to use. It is safe for
 // concurrent use.
 type Notifier struct {

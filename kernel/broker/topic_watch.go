@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // The bounds of what a TopicWatch holds between two calls of Take.
@@ -184,10 +185,7 @@ func (w *TopicWatch) Offer(m *kernel.TransientMessage, _ uint64) bool {
 		a = &TopicActivity{}
 		w.topics[strings.Clone(m.Name)] = a
 		if len(w.topics) == maxWatchedTopics/2 {
-			select {
-			case w.filling <- struct{}{}:
-			default:
-			}
+			wakeup.Signal(w.filling)
 		}
 	}
 

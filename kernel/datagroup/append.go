@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/invariants"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // When a leader fails, the sender of an append cannot tell whether it was stored. Sending it again could
@@ -243,7 +244,7 @@ func (g *group) wakeSender(bytes int, now time.Time) {
 	}
 	q.bytes += bytes
 	if q.sending {
-		kernel.Signal(q.wake)
+		wakeup.Signal(q.wake)
 		return
 	}
 	q.sending = true

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // pressureWait is how long a leader that is short of disk space or memory holds an append before
@@ -235,7 +236,7 @@ func (a *appendServer) Completed(number uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (a *appendServer) Flush() { kernel.Signal(a.wake) }
+func (a *appendServer) Flush() { wakeup.Signal(a.wake) }
 
 // outcomeRuns run-length encodes the outcomes of appends. Appends with consecutive numbers share a run if their outcomes
 // are equal apart from consecutive offsets.

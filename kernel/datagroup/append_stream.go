@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/invariants"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A stream sends each Targets only once, under a number called its slot. Later appends name just the slot. maxSlots and
@@ -177,7 +178,7 @@ func (s *appendStream) receive() error {
 		s.report(list)
 		clear(list)
 		if empty && s.local != nil && s.local.group.Alone() {
-			kernel.Signal(s.queue.wake)
+			wakeup.Signal(s.queue.wake)
 		}
 	}
 }

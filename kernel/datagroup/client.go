@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -278,7 +279,7 @@ func (g *group) streams() datagrouppb.StreamsClient {
 }
 
 // backoff spaces the attempts to reach a leader.
-type backoff struct{ pauses kernel.Backoff }
+type backoff struct{ pauses wakeup.Backoff }
 
 // wait returns after the next pause, or earlier if ctx ends or a channel is closed.
 func (b *backoff) wait(ctx context.Context, located, changed <-chan struct{}) {

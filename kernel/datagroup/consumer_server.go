@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // outboxBytes is how much may wait to be sent on a consumer stream before its consumers lose their credit. Each consumer
@@ -158,7 +159,7 @@ func (c *consumerServer) emitLocked(e *datagrouppb.ConsumerEvent) {
 	if c.consumers != nil {
 		c.out = append(c.out, e)
 		c.bytes += eventSize(e)
-		kernel.Signal(c.wake)
+		wakeup.Signal(c.wake)
 	}
 }
 

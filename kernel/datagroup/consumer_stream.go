@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // maxRequests is the number of requests in one message on a consumer stream.
@@ -110,7 +111,7 @@ func (s *consumerStream) request(consumer uint64) *datagrouppb.ConsumerRequest {
 	r := &datagrouppb.ConsumerRequest{Consumer: consumer}
 	if !s.ended {
 		s.out = append(s.out, r)
-		kernel.Signal(s.wake)
+		wakeup.Signal(s.wake)
 	}
 	return r
 }

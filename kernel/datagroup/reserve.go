@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A leader that is low on disk space refuses an append, which then waits at the head of its node's queue until the alarm
@@ -39,7 +39,7 @@ func (g *group) endReserveTurn() {
 	defer g.mu.Unlock()
 
 	g.queue.isReserveTurn = false
-	kernel.Signal(g.queue.wake)
+	wakeup.Signal(g.queue.wake)
 }
 
 // sendable returns the entries that may be sent now, after it has made them the first unsent ones.

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
@@ -18,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/tier"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -152,7 +152,7 @@ func (n *Node) awaitDurableLog(ctx context.Context) error {
 			n.log.Error().Err(err).Msg(
 				"failed to make the write-ahead log durable; the node confirms nothing until its disk has free space")
 		}
-		if !kernel.Sleep(ctx, rewritePause) {
+		if !wakeup.Sleep(ctx, rewritePause) {
 			return fmt.Errorf("%w (%w)", ctx.Err(), err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // catchUpWait is how long a drain waits for lagging voters, which may have just restarted.
@@ -57,7 +58,7 @@ func (mgr *Manager) awaitStoppable(ctx context.Context, m *catalog.Node) error {
 		asked := time.Now()
 		mgr.askAll(ctx, mgr.reachable(), heartbeatTimeout)
 		err := mgr.viewSince(asked).checkStoppable(m)
-		if err == nil || time.Since(begun) >= catchUpWait || !kernel.Sleep(ctx, operatePause) {
+		if err == nil || time.Since(begun) >= catchUpWait || !wakeup.Sleep(ctx, operatePause) {
 			return err
 		}
 	}

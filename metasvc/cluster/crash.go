@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A silent process may still be using its leases, so the other nodes normally wait until those have run out. They need
@@ -125,7 +126,8 @@ func (d *crashDetector) awaitVerdict(p process, withdraw context.CancelFunc) boo
 	ctx, cancel := context.WithTimeout(d.node.ctx, verdictTime)
 	defer cancel()
 
-	for pause := firstVerdictPause; ; pause = min(2*pause, verdictTime/10) {
+	backoff := wakeup.Backoff{Min: firstVerdictPause, Max: verdictTime / 10}
+	for {
 		ended := d.ended.Wait()
 		if d.node.refuses(ctx, p.raft) && d.recordVerdict(p, withdraw) {
 			return true
@@ -133,7 +135,7 @@ func (d *crashDetector) awaitVerdict(p process, withdraw context.CancelFunc) boo
 
 		select {
 		case <-ended:
-		case <-time.After(pause):
+		case <-time.After(backoff.Next()):
 		case <-ctx.Done():
 			return false
 		}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/ports"
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // timedLeader records when the steps of a cut reach it.
@@ -28,7 +28,7 @@ func roundOf(leaders map[string]*timedLeader) cutRound {
 
 	round.ask = func(ctx context.Context, name string, req *clusterpb.HoldRequest) (*clusterpb.Cut, error) {
 		l := leaders[name]
-		kernel.Sleep(ctx, l.roundTrip/2)
+		wakeup.Sleep(ctx, l.roundTrip/2)
 		now := time.Now()
 		if req.Step == clusterpb.HoldRequest_HOLD {
 			l.heldAt = now
@@ -37,7 +37,7 @@ func roundOf(leaders map[string]*timedLeader) cutRound {
 			l.releasedAt = now
 		}
 
-		kernel.Sleep(ctx, l.roundTrip/2)
+		wakeup.Sleep(ctx, l.roundTrip/2)
 		return &clusterpb.Cut{Time: now.UnixMilli()}, ctx.Err()
 	}
 	return round

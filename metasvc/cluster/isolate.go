@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // settleTime is how long Isolate waits for a data group that is changing its replicas.
@@ -51,7 +52,7 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 			return 0, kernel.NewError(kernel.CodeUnavailable,
 				"the topic's data group is changing its replicas; try again when trivium cluster status shows that it is done")
 		}
-		kernel.Sleep(ctx, operatePause)
+		wakeup.Sleep(ctx, operatePause)
 	}
 }
 

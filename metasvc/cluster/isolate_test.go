@@ -8,6 +8,7 @@ import (
 	slowtest "github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 func TestIsolateWaitsForASettledGroup(t *testing.T) {
@@ -56,7 +57,7 @@ func TestIsolateWaitsForASettledGroup(t *testing.T) {
 		return pending
 	}
 
-	kernel.Sleep(ctx, 3*operatePause)
+	wakeup.Sleep(ctx, 3*operatePause)
 	if hasBegun() || len(isolated) > 0 {
 		t.Fatalf("with a learner: split begun = %v, Isolate returned = %v; want neither", hasBegun(), len(isolated) > 0)
 	}

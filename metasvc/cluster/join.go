@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -111,7 +112,7 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		if time.Since(start) >= joinQuiet && logged.due(err) {
 			mgr.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
-		if !kernel.Sleep(ctx, joinPause) {
+		if !wakeup.Sleep(ctx, joinPause) {
 			return JoinResponse{}, fmt.Errorf("cluster: join: %w (%w)", ctx.Err(), err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Member is this node's view of a cluster member.
@@ -138,10 +139,7 @@ func (mgr *Manager) heartbeatLoop() {
 
 // triggerHeartbeat starts a round of heartbeats immediately.
 func (mgr *Manager) triggerHeartbeat() {
-	select {
-	case mgr.heartbeatNow <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(mgr.heartbeatNow)
 }
 
 // heartbeat exchanges status with one member and handles the outcome.
@@ -238,8 +236,5 @@ func (s service) Heartbeat(ctx context.Context, info *Info) (*clusterpb.Heartbea
 
 // wakeReconciler triggers a reconciliation.
 func (mgr *Manager) wakeReconciler() {
-	select {
-	case mgr.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(mgr.wake)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -62,7 +63,7 @@ func (mgr *Manager) operate(ctx context.Context, op *clusterpb.Operation) (*clus
 
 		retry := !noLeader && (try < minTries || (unanswered && time.Since(begun) < leaderTime))
 		switch {
-		case retry && kernel.Sleep(ctx, operatePause):
+		case retry && wakeup.Sleep(ctx, operatePause):
 			op.Again = true
 		case unknown:
 			return nil, kernel.NewError(kernel.CodeUnknown,
@@ -215,7 +216,7 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 // await polls until done returns true. It returns false if ctx ends or the node closes first.
 func (mgr *Manager) await(ctx context.Context, done func(*catalog.State) bool) bool {
 	for !done(mgr.replicas.Load().Catalog.State()) {
-		if !kernel.Sleep(ctx, pollInterval) || mgr.ctx.Err() != nil {
+		if !wakeup.Sleep(ctx, pollInterval) || mgr.ctx.Err() != nil {
 			return false
 		}
 	}

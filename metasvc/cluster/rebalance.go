@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/placement"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // maxPreview limits the steps that PreviewRebalance returns.
@@ -47,7 +48,7 @@ func (mgr *Manager) awaitPlanner(ctx context.Context, met func(*placement.Group)
 		if !down && !slices.ContainsFunc(p.Groups, func(g *placement.Group) bool { return !g.Deleted() && !met(g) }) {
 			return v, p, nil
 		}
-		if time.Since(begun) > leaderTime || !kernel.Sleep(ctx, operatePause) {
+		if time.Since(begun) > leaderTime || !wakeup.Sleep(ctx, operatePause) {
 			return nil, nil, kernel.NewError(kernel.CodePrecondition, "the cluster cannot be balanced now: %s", v.obstacle(p))
 		}
 	}

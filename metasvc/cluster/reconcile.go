@@ -6,13 +6,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -181,7 +181,7 @@ func (mgr *Manager) start(t *task, group uint32, do step) {
 			if t.logged.due(err) {
 				mgr.log.Warn().Err(err).Uint32("data_group", group).Msg("failed to reconcile cluster membership; retrying")
 			}
-			kernel.Sleep(mgr.ctx, changePause)
+			wakeup.Sleep(mgr.ctx, changePause)
 		}
 		t.busy.Store(false)
 		mgr.triggerHeartbeat()

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A removal starts when the catalog marks the node as leaving, and from then on needs no caller.
@@ -73,7 +74,7 @@ func (mgr *Manager) Remove(
 			}
 		}
 
-		if time.Since(advanced) > removalStall || mgr.ctx.Err() != nil || !kernel.Sleep(ctx, pollInterval) {
+		if time.Since(advanced) > removalStall || mgr.ctx.Err() != nil || !wakeup.Sleep(ctx, pollInterval) {
 			return last, nil
 		}
 	}

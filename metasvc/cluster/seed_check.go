@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // seedCheckInterval is how often a node checks which cluster its seeds belong to. Reachable members are skipped.
@@ -54,7 +54,7 @@ func (mgr *Manager) watchSeed(seed string) {
 		}
 		mgr.cfg.Tasks.Reporter(mgr.ctx, background.Object{Type: "seed", Name: seed}).Report(seedTask, separate)
 
-		if !kernel.Sleep(mgr.ctx, pause) {
+		if !wakeup.Sleep(mgr.ctx, pause) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // detectCrashes probes the ports of the processes that have stopped renewing, until ctx ends. A
@@ -80,13 +81,13 @@ func (g *grants) probe(ctx context.Context, p *grant, heard time.Time) {
 		if !g.hasCrashed(p) || pause > g.cfg.Lease/retriesPerLease {
 			return
 		}
-		kernel.Sleep(ctx, pause) // the other nodes are about to notice the crash
+		wakeup.Sleep(ctx, pause) // the other nodes are about to notice the crash
 	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	p.closed = p.heard.Equal(heard)
-	kernel.Signal(g.wake)
+	wakeup.Signal(g.wake)
 }
 
 func (g *grants) hasCrashed(p *grant) bool {

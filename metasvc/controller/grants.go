@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // leasesUntilFence is how many leases a process may go without a renewal before it is fenced.
@@ -154,7 +155,7 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 	if !p.reported || p.slow != req.Slow {
 		p.reported = true
 		p.slow = req.Slow
-		kernel.Signal(g.wake)
+		wakeup.Signal(g.wake)
 	}
 
 	progressed := req.Applied > p.applied
@@ -168,7 +169,7 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 		p.due = revision
 		if !p.fenced.IsZero() {
 			p.returned = true
-			kernel.Signal(g.wake)
+			wakeup.Signal(g.wake)
 		}
 	}
 	g.raise(min(req.Synced, revision)) // an earlier controller may have completed it

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // forever is the expiry of the lease of the catalog's only voter, which no other node can replace.
@@ -128,7 +129,7 @@ func (l *lease) await(stop <-chan struct{}, brief bool) bool {
 		}
 
 		if l.until.Load() == int64(forever) || l.catchUps.needed.Load() { // forever: another voter has joined
-			kernel.Signal(l.wanted)
+			wakeup.Signal(l.wanted)
 		}
 		select {
 		case <-changed:

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -86,10 +87,7 @@ func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 			logged = true
 			c.cfg.Logger.Warn().Err(err).Msg("failed to register with the catalog; clients are refused until a retry succeeds")
 		}
-		select {
-		case <-time.After(c.cfg.Lease / 2):
-		case <-ctx.Done():
-		}
+		wakeup.Sleep(ctx, c.cfg.Lease/2)
 	}
 	return 0, false
 }

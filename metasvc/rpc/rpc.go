@@ -22,6 +22,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -123,7 +124,7 @@ func (r *Router) find(l kernel.Location, method string) (*service, string) {
 func (r *Router) await(ctx context.Context, l kernel.Location, method string) (*service, string) {
 	for {
 		s, name := r.find(l, method)
-		if s != nil || !r.cluster.WillServe(l) || !kernel.Sleep(ctx, retryMin) {
+		if s != nil || !r.cluster.WillServe(l) || !wakeup.Sleep(ctx, retryMin) {
 			return s, name
 		}
 	}
@@ -248,7 +249,7 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 	}
 
 	var uncertain error
-	retry := kernel.Backoff{Min: retryMin, Max: retryMax}
+	retry := wakeup.Backoff{Min: retryMin, Max: retryMax}
 	for {
 		changed := c.Changed()
 		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message), watchdog)
@@ -383,10 +384,7 @@ func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterfa
 			moved = gone || (now != "" && now != node)
 		}
 
-		select {
-		case <-time.After(handoverWait):
-		case <-ctx.Done():
-		}
+		wakeup.Sleep(ctx, handoverWait)
 	}()
 
 	remote, err := c.cluster.Conn(ctx, node)

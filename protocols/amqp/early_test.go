@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // startingNode is a node that becomes ready at a given time.
@@ -19,7 +20,7 @@ type startingNode struct {
 }
 
 func (n startingNode) Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error) {
-	if !kernel.Sleep(ctx, time.Until(n.readyAt)) {
+	if !wakeup.Sleep(ctx, time.Until(n.readyAt)) {
 		return kernel.Identity{}, kernel.NewError(kernel.CodeUnavailable, "not ready")
 	}
 	return n.fakeNode.Anonymous(ctx, tenant, remote)

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // This file implements transactions, with RabbitMQ's guarantees (https://www.rabbitmq.com/docs/semantics). Publishes
@@ -286,7 +287,7 @@ func (tx *transaction) commit(b *txBuffer) error {
 // channel with its consumers, which clients do not recover.
 func (tx *transaction) untilAnswered(step func() error) error {
 	for {
-		if err := step(); !errors.Is(err, access.ErrUnanswered) || !kernel.Sleep(tx.ctx, flow.UnansweredPause) {
+		if err := step(); !errors.Is(err, access.ErrUnanswered) || !wakeup.Sleep(tx.ctx, flow.UnansweredPause) {
 			return err
 		}
 	}
@@ -350,9 +351,7 @@ func (tx *transaction) publish(p *txPublish, more, followsHeld bool) error {
 				return err
 			}
 		}
-		select {
-		case <-time.After(txAlarmPoll):
-		case <-tx.ctx.Done():
+		if !wakeup.Sleep(tx.ctx, txAlarmPoll) {
 			return tx.ctx.Err()
 		}
 	}
@@ -429,10 +428,7 @@ func (r *txResults) Completed(_ uint64, res kernel.Result) {
 
 // Flush implements kernel.Completion.
 func (r *txResults) Flush() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(r.wake)
 }
 
 // wait returns when all expected publishes are stored or one has failed.

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // CloseTimeout is how long a connection that is closing waits for its client.
@@ -164,10 +165,7 @@ func (in *Input) Closing() bool { return in.closing.Load() }
 func (in *Input) Awaited() bool { return in.reading.Load() }
 
 func (in *Input) unpark() {
-	select {
-	case in.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(in.wake)
 }
 
 // Park stops reading until an interrupt has been handled, ready has a value or limit has passed.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // FindCoordinator, versions 0-6.
@@ -99,9 +100,7 @@ func (c *conn) awaitCoordinator() (advertisedBroker, bool) {
 			return to, false
 		}
 
-		select {
-		case <-time.After(coordinatorPoll):
-		case <-c.drain.Done():
+		if !wakeup.Sleep(c.drain, coordinatorPoll) {
 			return to, false
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -37,7 +38,7 @@ func (c *conn) lingerAfterMetadata() {
 		c.client.Counters().Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Client: c.clientID, Err: errStopping})
 		return
 	}
-	kernel.Sleep(c.ctx, time.Until(until))
+	wakeup.Sleep(c.ctx, time.Until(until))
 }
 
 // awaitAcksZero skips requests, and returns true at the first Produce with acks=0. It returns false at the deadline or

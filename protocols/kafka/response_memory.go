@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A response can be far larger than its request, and a client may send requests without ever reading. Every reply is
@@ -91,10 +92,7 @@ func (m *responseMemory) release(r *reply) {
 
 	m.add(m.tenant.Load(), -r.held, r.held > smallResponse)
 	r.held = 0
-	select {
-	case m.released <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(m.released)
 }
 
 func (m *responseMemory) add(t *tenantMemory, n int, isLarge bool) {

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // ErrAddressInUse is what Listen's error wraps when another process (or
@@ -170,7 +172,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 
 // accept returns the next connection that is within the budgets.
 func (l *Listener) accept() (*conn, error) {
-	pause := minPause
+	backoff := wakeup.Backoff{Min: minPause, Max: maxPause}
 	for {
 		if !l.wait(l.acceptLimiter.delay(time.Now())) {
 			return nil, net.ErrClosed
@@ -182,14 +184,13 @@ func (l *Listener) accept() (*conn, error) {
 				return nil, err
 			}
 			l.report(fmt.Errorf("accept on %s: %w", l.Addr(), unwrapOpError(err)))
-			if !l.wait(pause) {
+			if !l.wait(backoff.Next()) {
 				return nil, net.ErrClosed
 			}
-			pause = min(2*pause, maxPause)
 			continue
 		}
 
-		pause = minPause
+		backoff.Reset()
 		if err := acquireAll(l.opt.Budgets); err != nil {
 			l.stats.Refused.Add(1)
 			_ = tcp.Close() // nothing was written: there is no data to lose

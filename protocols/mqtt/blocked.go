@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // MQTT cannot tell a client to publish later. Closing its connection would publish its will and repeat its jobs at every
@@ -175,7 +176,7 @@ func (c *conn) block() error {
 		<-ctx.Done()
 		return nil
 	}
-	for kernel.Sleep(ctx, min(c.keepAlive/2, blockedPingInterval)) {
+	for wakeup.Sleep(ctx, min(c.keepAlive/2, blockedPingInterval)) {
 		c.out.pingresp()
 	}
 	return nil

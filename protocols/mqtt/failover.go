@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -140,7 +141,7 @@ func (c *conn) answerPings() bool {
 	_, err := c.reader.Fill()
 	if errors.Is(err, wire.ErrBufferFull) {
 		c.answerUnreadPing()
-		return kernel.Sleep(c.ctx, leaderPoll)
+		return wakeup.Sleep(c.ctx, leaderPoll)
 	}
 
 	c.answerBufferedPings()

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // pingInterval is how often a connection that waits for a rate quota or for memory sends PINGRESP. It is half of
@@ -40,9 +41,7 @@ func (c *conn) awaitTurn(topic string, size int) error {
 	for ; pause > 0; pause = c.throttle.Delay(p) {
 		c.delayedAt.Store(time.Now().UnixMilli())
 		c.returnDeliveries()
-		select {
-		case <-time.After(pause):
-		case <-c.ctx.Done():
+		if !wakeup.Sleep(c.ctx, pause) {
 			c.throttle.Cancel()
 			return errEnded
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/storage/segment"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // ref locates a batch in the head, the part of a partition that is not flushed yet. The field order keeps the struct at
@@ -274,7 +275,7 @@ func (p *Partition) Watch(offset int64, ch chan<- struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.dropped.Load() || p.end.Load() > offset {
-		signal(ch)
+		wakeup.Signal(ch)
 		return
 	}
 	p.watches = append(p.watches, watch{offset, ch})
@@ -296,17 +297,10 @@ func (p *Partition) wake(wants func(watch) bool) {
 		if !wants(w) {
 			return false
 		}
-		signal(w.ch)
+		wakeup.Signal(w.ch)
 		return true
 	})
 	if len(p.watches) == 0 {
 		p.watches = nil
-	}
-}
-
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default: // a signal is already pending
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A standby is a member that never votes, usually at a distant site; see kernel/node/standby/DESIGN.md. No commit waits
@@ -52,9 +53,7 @@ func (g *Group) awaitVoters(ctx context.Context, since int64) error {
 			return ErrNotLeader
 		}
 
-		select {
-		case <-time.After(voterPoll):
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, voterPoll) {
 			return ctx.Err()
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // syncer syncs a leader's entries while the library replicates them (Raft dissertation, 10.2.1).
@@ -41,10 +43,7 @@ func (s *syncer) write(logs []*raft.Log) error {
 	if err := s.g.cfg.Group.WriteLogs(logs); err != nil {
 		return err
 	}
-	select {
-	case s.written <- struct{}{}:
-	default: // a signal is already pending
-	}
+	wakeup.Signal(s.written)
 	return nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/segment"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Replica is a Manager's view of its replica of a data group.
@@ -136,10 +137,7 @@ func (m *Manager) Damaged(meta log.SegmentMeta, cause *log.CorruptionError) *log
 
 // Wake makes Run take a step now.
 func (m *Manager) Wake() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(m.wake)
 }
 
 // Run calls Step and probes the store until ctx ends.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Any replica may repair an object, because all replicas write the same bytes to its key. An object without an intact
@@ -27,7 +28,7 @@ type damage struct {
 	cause   error
 	lost    *Damage // set once a repair has found no intact copy
 	retryAt time.Time
-	delay   time.Duration
+	backoff wakeup.Backoff
 }
 
 // suspect schedules a check of a segment.
@@ -37,7 +38,7 @@ func (m *Manager) suspect(meta log.SegmentMeta, cause error) {
 	if m.damage[meta.ID] != nil {
 		return
 	}
-	m.damage[meta.ID] = &damage{meta: meta, cause: cause}
+	m.damage[meta.ID] = &damage{meta: meta, cause: cause, backoff: wakeup.Backoff{Min: minRepairDelay, Max: maxRepairDelay}}
 	m.Wake()
 }
 
@@ -80,8 +81,7 @@ func (m *Manager) repairEnded(meta log.SegmentMeta, err error) {
 		delete(m.damage, meta.ID)
 		return
 	}
-	d.delay = min(max(2*d.delay, minRepairDelay), maxRepairDelay)
-	d.retryAt = m.replica.Now().Add(d.delay)
+	d.retryAt = m.replica.Now().Add(d.backoff.Next())
 }
 
 // repair makes sure that the object of a segment is intact, and that no corrupt local copy is in use.

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // statisticsWait is how long to wait for RabbitMQ's management API, which reports the policy of a queue 5 s late.
@@ -140,7 +141,7 @@ func (m *migration) awaitEqualPolicies(ownPolicies map[queueName]bool) ([]string
 			}
 			return found.differing, nil
 		}
-		if !kernel.Sleep(m.c.Ctx, migrationInterval) {
+		if !wakeup.Sleep(m.c.Ctx, migrationInterval) {
 			return nil, m.c.Ctx.Err()
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users/clientca"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/storage/background"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // clientCAs keeps the CAs and revocation lists of clients current, and applies them to the open
@@ -108,10 +109,7 @@ func staleness(f clientca.FileStatus) error {
 
 // requestReload makes run read the files even if they seem unchanged.
 func (c *clientCAs) requestReload() {
-	select {
-	case c.hangup <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(c.hangup)
 }
 
 func (c *clientCAs) reload() {

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // recentLogBytes is the minimum amount of recent log output that a node keeps for debug bundles.
@@ -94,12 +95,10 @@ func profileCPU(ctx context.Context, w io.Writer, d time.Duration) error {
 		return err
 	}
 	defer pprof.StopCPUProfile()
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
+	if !wakeup.Sleep(ctx, d) {
 		return ctx.Err()
 	}
+	return nil
 }
 
 func describeProcess(w io.Writer) error {

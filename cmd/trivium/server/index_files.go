@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -26,7 +26,7 @@ func (b *binder) followIndexFiles(ctx context.Context, indexFiles func() int) {
 		return
 	}
 
-	for running := true; running; running = kernel.Sleep(ctx, indexFilesInterval) {
+	for running := true; running; running = wakeup.Sleep(ctx, indexFilesInterval) {
 		files := indexFiles()
 		admitted, kept := limitsBesideIndex(b.config.Connections.Max, processLimit, files)
 		b.node.SetLimit(kept)

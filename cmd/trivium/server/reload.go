@@ -4,8 +4,8 @@ import (
 	"errors"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/loglevel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // reloadFiles reopens the audit file and reloads the TLS certificates, revocation lists and keys of issuers.
@@ -15,7 +15,7 @@ func (p *process) reloadFiles() {
 		p.clientCAs.requestReload()
 	}
 	for _, r := range p.keyFiles {
-		kernel.Signal(r.hangup)
+		wakeup.Signal(r.hangup)
 	}
 	if p.binder.certificates != nil {
 		p.certReloader().reload()

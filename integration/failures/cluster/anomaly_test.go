@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // These tests reproduce anomalies that Jepsen found in other systems.
@@ -168,7 +169,7 @@ func TestPoisonAcrossNodes(t *testing.T) {
 	for round := range 3 {
 		given += requeue(a, "poison", 2)
 		if round == 1 {
-			clustertest.Pause(t.Context(), 200*time.Millisecond) // requeues are batched for 10 ms before they are committed
+			wakeup.Sleep(t.Context(), 200*time.Millisecond) // requeues are batched for 10 ms before they are committed
 			leader := a.Leader()
 			leader.Kill()
 			a.Must(leader.Run(), "start")

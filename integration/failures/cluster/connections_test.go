@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // connectPacket is MQTT 5's CONNECT of a client.
@@ -81,7 +82,7 @@ func TestTerminatedConnectionsAreClosed(t *testing.T) {
 
 				// Writing to a closed socket causes a reset.
 				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
-				for err = nil; err == nil; clustertest.Pause(t.Context(), 50*time.Millisecond) {
+				for err = nil; err == nil; wakeup.Sleep(t.Context(), 50*time.Millisecond) {
 					_, err = conn.Write([]byte{0})
 				}
 				if errors.Is(err, os.ErrDeadlineExceeded) {

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/ledger"
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // pauseNodes stops nodes for a time, and waits until all flows have recovered.
@@ -15,7 +16,7 @@ func pauseNodes(a *clustertest.Fixture, l *ledger.Ledger, d time.Duration, nodes
 	for _, n := range nodes {
 		harness.Must(a.T, n.Pause())
 	}
-	clustertest.Pause(a.T.Context(), d)
+	wakeup.Sleep(a.T.Context(), d)
 	for _, n := range nodes {
 		harness.Must(a.T, n.Continue())
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -46,7 +47,7 @@ func TestLongOutageByACut(t *testing.T) {
 		t.Errorf("the worker got a job on another node after %v, want at most %v", took, latestRelease)
 	}
 
-	clustertest.Pause(t.Context(), outageLength-time.Since(begin))
+	wakeup.Sleep(t.Context(), outageLength-time.Since(begin))
 	a.Cluster.Net.Heal()
 	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the node is ready", func() bool { return !clustertest.NotReady(o.node) })
 	o.wantAllStored()
@@ -72,7 +73,7 @@ func TestLongOutageByALostMajority(t *testing.T) {
 	a.Cluster.Nodes[1].Kill()
 	o.wantWorkersReleased(begin)
 
-	clustertest.Pause(t.Context(), outageLength-time.Since(begin))
+	wakeup.Sleep(t.Context(), outageLength-time.Since(begin))
 	harness.Must(t, a.Cluster.RunAll(a.Cluster.Nodes[:2]...))
 	wait.For(wait.Within(t, clustertest.RecoveryTimeout), "the node is ready", func() bool { return !clustertest.NotReady(o.node) })
 	for i := range owners {
@@ -194,7 +195,7 @@ func (o *outageClients) wantWorkersResumed() {
 	ch := clustertest.OpenAMQP(t, o.node, false).Channel
 	sender.Go(func() {
 		for ch.PublishWithContext(ctx, "", "jobs", false, false, amqp.Publishing{}) == nil && ctx.Err() == nil {
-			clustertest.Pause(ctx, 50*time.Millisecond)
+			wakeup.Sleep(ctx, 50*time.Millisecond)
 		}
 	})
 

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // With one link cut, all nodes stay available after repeated elections. During a failover, an exclusive consumer may get
@@ -51,11 +52,11 @@ func TestElectionsInARingOfFour(t *testing.T) {
 	for range 8 { // in some of the elections each end gets a group
 		wait.NoError(wait.Within(t, clustertest.RecoveryTimeout), "the middle one leads", func() error { return middle.Lead() })
 		a.WaitAvailable(a.Nodes()...)
-		clustertest.Pause(t.Context(), 2*time.Second) // the logs of the ends become equal
+		wakeup.Sleep(t.Context(), 2*time.Second) // the logs of the ends become equal
 		a.Cluster.Net.Both(ends[0].ID, ends[1].ID, harness.Link{Cut: true})
 		a.Cluster.Net.Both(middle.ID, learner.ID, harness.Link{Cut: true})
 		harness.Must(t, middle.Pause())
-		clustertest.Pause(t.Context(), 2*time.Second)
+		wakeup.Sleep(t.Context(), 2*time.Second)
 		harness.Must(t, middle.Continue())
 		a.WaitAvailable(middle)
 		a.Cluster.Net.Heal()

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/seeds"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // The cluster workload also passes on a single node that is killed repeatedly.
@@ -21,7 +22,7 @@ func TestLoadOnOneNode(t *testing.T) {
 	l.Start()
 	for range 3 {
 		l.WaitProgress(harness.Timeout)
-		clustertest.Pause(context.Background(), time.Second)
+		wakeup.Sleep(context.Background(), time.Second)
 		c.Nodes[0].Kill()
 		harness.Must(t, c.Nodes[0].Run())
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // franz-go gives up if a broker closes a connection before its first response.
@@ -25,7 +25,7 @@ func TestStartingNodeFailsNoKafkaRecord(t *testing.T) {
 	defer client.Close()
 	produced := make(chan error, 1)
 	client.Produce(t.Context(), &kgo.Record{Topic: "orders"}, func(_ *kgo.Record, err error) { produced <- err })
-	kernel.Sleep(t.Context(), 10*time.Second) // longer than a request waits for a leader
+	wakeup.Sleep(t.Context(), 10*time.Second) // longer than a request waits for a leader
 	harness.Must(t, c.Nodes[1].Run())
 	harness.Must(t, <-started)
 	harness.Must(t, c.Nodes[2].Run())

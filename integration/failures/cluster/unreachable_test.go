@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // exclusiveListener consumes an exclusive queue that is bound to amq.topic. It sends no heartbeats,
@@ -265,7 +266,7 @@ func TestLeaderBehindCutLinkIsFound(t *testing.T) {
 	c := clustertest.OpenAMQP(t, from, true)
 	harness.Declare(t, c.Channel, "orders", "key")
 	a.Cluster.Net.Both(from.ID, leader.ID, harness.Link{Cut: true})
-	for begun := time.Now(); time.Since(begun) < 12*time.Second; clustertest.Pause(t.Context(), 100*time.Millisecond) {
+	for begun := time.Now(); time.Since(begun) < 12*time.Second; wakeup.Sleep(t.Context(), 100*time.Millisecond) {
 		// until its status has expired
 		publishTopic(t, c, "key", "x")
 	}

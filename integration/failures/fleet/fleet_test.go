@@ -19,7 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -130,7 +130,7 @@ func (f *fleet) passAlarm(removeCause func()) {
 		d.Publish("readings/"+d.name, byte(1+i%2), false, d.name)
 	}
 	before := b.CPU()
-	kernel.Sleep(t.Context(), fleetAlarm)
+	wakeup.Sleep(t.Context(), fleetAlarm)
 	t.Logf("the waiting broker used %.1f %% of a core", 100*float64(b.CPU()-before)/float64(fleetAlarm))
 
 	missing := map[string]bool{}
@@ -144,7 +144,7 @@ func (f *fleet) passAlarm(removeCause func()) {
 			d.breakLink()
 		}
 	}
-	kernel.Sleep(t.Context(), 3*time.Second) // so that wills and statuses wait together
+	wakeup.Sleep(t.Context(), 3*time.Second) // so that wills and statuses wait together
 	removeCause()
 	wait.For(wait.Within(t, fleetTimeout), "the end of the alarm", func() bool { return !b.HasAlarm(t) })
 
@@ -162,7 +162,7 @@ func (f *fleet) passAlarm(removeCause func()) {
 		}
 	}
 	f.wantTruePresence()
-	kernel.Sleep(t.Context(), 8*time.Second) // longer than the pause between the attempts for a will
+	wakeup.Sleep(t.Context(), 8*time.Second) // longer than the pause between the attempts for a will
 	f.wantTruePresence()
 }
 

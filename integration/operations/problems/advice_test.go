@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // follow pastes the command at the end of an advice into a shell.
@@ -45,7 +46,7 @@ func (p patient) awaitAdvice(text string, provoke func()) string {
 		if provoke != nil {
 			provoke()
 		}
-		kernel.Sleep(p.t.Context(), 250*time.Millisecond)
+		wakeup.Sleep(p.t.Context(), 250*time.Millisecond)
 		return problemsAt(p.t, p.API())()
 	}, func(list []problem) bool { return slices.ContainsFunc(list, hasText) })
 	return list[slices.IndexFunc(list, hasText)].Advice
@@ -224,7 +225,7 @@ func (p patient) failForever(queue string, giveBack func(amqp.Delivery) error) (
 	var consumer sync.WaitGroup
 	consumer.Go(func() {
 		for d := range deliveries {
-			if kernel.Sleep(ctx, 500*time.Millisecond) {
+			if wakeup.Sleep(ctx, 500*time.Millisecond) {
 				_ = giveBack(d) // it fails only once the channel is closed
 			}
 		}

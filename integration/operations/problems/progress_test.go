@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A site is what an application of these tests uses: two nodes of a cluster, and a name for all its objects.
@@ -109,7 +110,7 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 	for i, app := range slices.Concat(healthyApplications, failingApplications) {
 		step := app.start(site{c.Nodes[i%3].Addresses, c.Nodes[(i+1)%3].Addresses, t, app.name})
 		running.Go(func() {
-			for kernel.Sleep(ctx, time.Second) {
+			for wakeup.Sleep(ctx, time.Second) {
 				step(ctx)
 			}
 		})
@@ -117,7 +118,7 @@ func TestOnlyWorkThatCompletesNothingIsNamed(t *testing.T) {
 
 	// Each list is checked for false alarms. The lists are asked for rarely, because the nodes are busy.
 	checkedList := func() []problem {
-		kernel.Sleep(t.Context(), time.Second)
+		wakeup.Sleep(t.Context(), time.Second)
 		list := problemsAt(t, api)()
 		for _, p := range list {
 			if strings.Contains(p.Name+p.Message, "quiet-") || (p.Severity == "error" && p.VHost != "" && p.Kind != "refusals") {
@@ -186,7 +187,7 @@ func TestAcknowledgementPauseOrPurgeEndsTheWarningOfAQueueAtOnce(t *testing.T) {
 		for _, name := range names {
 			harness.Must(t, getOne(t, ch, name).Nack(false, true))
 		}
-		kernel.Sleep(t.Context(), time.Second)
+		wakeup.Sleep(t.Context(), time.Second)
 		return len(problemsAt(t, b.API())())
 	})
 
@@ -301,7 +302,7 @@ func crashOverMQTT(prefix string) func(site) func(context.Context) {
 		received := make(chan struct{}, 1)
 		options := func(o *mqtt.ClientOptions) {
 			o.SetCleanSession(false).SetAutoAckDisabled(true).SetAutoReconnect(false)
-			o.SetDefaultPublishHandler(func(mqtt.Client, mqtt.Message) { kernel.Signal(received) })
+			o.SetDefaultPublishHandler(func(mqtt.Client, mqtt.Message) { wakeup.Signal(received) })
 		}
 		first := s.DialMQTT(s.t, s.name, options)
 		harness.WaitToken(s.t, first.Subscribe(prefix+s.name, 1, nil))

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 var (
@@ -47,7 +47,7 @@ func TestCostInALargeCluster(t *testing.T) {
 	const rounds, pause = 7, 6 * time.Second
 	var status, scrape []time.Duration
 	for range rounds {
-		kernel.Sleep(t.Context(), pause)
+		wakeup.Sleep(t.Context(), pause)
 		begin := time.Now()
 		run(t, c.Nodes[0].Addresses, "status")
 		status = append(status, time.Since(begin))

@@ -25,6 +25,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // clearTime is how long a problem may remain after its cause, on a busy machine.
@@ -618,7 +619,7 @@ func (s *sickState) check(p patient) {
 
 	// The lists are asked for rarely, because there are many nodes.
 	wait.Value(wait.Within(p.t, clearTime), "the problem and all errors to clear", func() []problem {
-		kernel.Sleep(p.t.Context(), time.Second)
+		wakeup.Sleep(p.t.Context(), time.Second)
 		return problemsAt(p.t, p.API())()
 	}, func(list []problem) bool {
 		return !named(list) && !slices.ContainsFunc(list, func(found problem) bool { return found.Severity == "error" })
@@ -762,7 +763,7 @@ func testOrdinaryTroubles(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 35*time.Second)
 	defer cancel()
 	backend, ch := p.DialMQTT(t, "backend"), p.channel()
-	for kernel.Sleep(ctx, 2*time.Second) {
+	for wakeup.Sleep(ctx, 2*time.Second) {
 		harness.WaitToken(t, backend.Publish("fleet/all", 1, false, "x"))
 		harness.PublishConfirmed(t, ch, "amq.direct", "nowhere", amqp.Publishing{})
 		p.refused("pub -p mqtt a x --user outdated --password wrong")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 var idleMachine = flag.Bool("idle-machine", false,
@@ -48,7 +48,7 @@ func (in *installation) watchStatus(t *testing.T) *statusWatch {
 	ctx, cancel := context.WithCancel(t.Context())
 	w := &statusWatch{t: t, in: in, cancel: cancel}
 	w.running.Go(func() {
-		for i := 0; kernel.Sleep(ctx, time.Second); i++ {
+		for i := 0; wakeup.Sleep(ctx, time.Second); i++ {
 			w.checking.Lock()
 			err := checkStatus(in.nodes[i%len(in.nodes)].API())
 			w.checking.Unlock()

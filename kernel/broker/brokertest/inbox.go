@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Inbox is a consumer and non-durable subscriber that records its deliveries.
@@ -31,10 +32,7 @@ func NewInbox() *Inbox {
 
 func (in *Inbox) note(value string) {
 	in.values = append(in.values, value)
-	select {
-	case in.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(in.wake)
 }
 
 // Deliver implements kernel.Receiver.

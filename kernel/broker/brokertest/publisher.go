@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Outcomes collects completions.
@@ -36,10 +37,7 @@ func (o *Outcomes) Completed(token uint64, res kernel.Result) {
 
 // Flush implements kernel.Completion.
 func (o *Outcomes) Flush() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(o.wake)
 }
 
 // Wait returns the outcome of the publish with a token once it is known.

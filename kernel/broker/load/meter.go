@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -100,10 +101,7 @@ func (m *Meter) Close() {
 }
 
 func (m *Meter) sampleSoon() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(m.wake)
 }
 
 func (m *Meter) run(ctx context.Context) {
@@ -114,7 +112,7 @@ func (m *Meter) run(ctx context.Context) {
 			pause = sampleAgain
 		}
 		rest := cycle.Pause(time.Since(begun), maxSamplingShare)
-		if !kernel.Sleep(ctx, min(rest/10, sampleEvery)) { // a minimum pause that m.wake cannot cut short
+		if !wakeup.Sleep(ctx, min(rest/10, sampleEvery)) { // a minimum pause that m.wake cannot cut short
 			return
 		}
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -20,12 +21,9 @@ const (
 
 // every calls fn, which returns the pause before its next call, until ctx ends.
 func every(ctx context.Context, fn func(now time.Time) time.Duration) {
-	for {
-		select {
-		case <-time.After(fn(time.Now())):
-		case <-ctx.Done():
-			return
-		}
+	pause := fn(time.Now())
+	for wakeup.Sleep(ctx, pause) {
+		pause = fn(time.Now())
 	}
 }
 

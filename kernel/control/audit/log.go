@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/storage/background"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -93,10 +94,7 @@ func (l *Log) Write(e Entry) {
 	if l.admit(&e, now) {
 		l.enqueue(queued{e.Event, e.encode(l.cfg.Node, now)})
 	}
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(l.wake)
 }
 
 func (l *Log) admit(e *Entry, now time.Time) bool {

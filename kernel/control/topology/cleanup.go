@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/background"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -43,7 +44,7 @@ func (c *cleanupState) addOrphan(o orphan) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.orphans = append(c.orphans, o)
-	kernel.Signal(c.wake)
+	wakeup.Signal(c.wake)
 }
 
 // watch is a metacache.Watcher that schedules the cleanup.
@@ -63,7 +64,7 @@ func (c *cleanupState) watch(_, _ *catalog.State, changes []catalog.Op) {
 
 	if ended || c.tombstones >= maxTombstones/10 {
 		c.tombstones = 0
-		kernel.Signal(c.wake)
+		wakeup.Signal(c.wake)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // QueueSpec is a queue declaration.
@@ -94,7 +95,7 @@ func (c *Client) awaitRemoteCleanup(ctx context.Context, queue *kernel.Topic) {
 	ctx, cancel := context.WithTimeout(ctx, 2*cleanupRetry)
 	defer cancel()
 
-	for kernel.Sleep(ctx, cleanupRetry/20) {
+	for wakeup.Sleep(ctx, cleanupRetry/20) {
 		if t, ok := c.s.view.State().Topic(queue.Tenant, kernel.Plain, queue.Name); !ok || t.ID != queue.ID {
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // QueueInfo is the state of a queue's group.
@@ -283,7 +284,7 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 		if stable {
 			return below, nil
 		}
-		if time.Now().After(deadline) || !kernel.Sleep(ctx, purgePoll) {
+		if time.Now().After(deadline) || !wakeup.Sleep(ctx, purgePoll) {
 			return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
 				"queue '%s' in vhost '%s' has messages behind an open Kafka transaction; end or abort it first",
 				name, c.tenant.Name())

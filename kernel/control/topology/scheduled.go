@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A due message stays in the delay topic for a moment after its queue has got it. releaseWait is how long a conditional
@@ -26,7 +27,7 @@ func (c *Client) checkNothingScheduled(ctx context.Context, name string, g share
 		if err != nil || due == 0 {
 			return err
 		}
-		if due > kernel.Millis() || time.Now().After(deadline) || !kernel.Sleep(ctx, releasePoll) {
+		if due > kernel.Millis() || time.Now().After(deadline) || !wakeup.Sleep(ctx, releasePoll) {
 			return kernel.Errorf(kernel.CodePrecondition, "queue", name,
 				"queue '%s' in vhost '%s' not empty: messages are scheduled for it", name, c.tenant.Name())
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -386,9 +387,6 @@ func (l *Leader) awaitTopics(list []*delayedAppend) error {
 			return kernel.NewError(kernel.CodeUnknown, "%v", err)
 		}
 
-		select {
-		case <-time.After(delayedRetry):
-		case <-ctx.Done():
-		}
+		wakeup.Sleep(ctx, delayedRetry)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -96,7 +97,7 @@ func (f *forwarding) run() {
 		for _, u := range l.store.Unforwarded(take) {
 			workers.Go(func() {
 				if f.forward(u) != nil {
-					kernel.Sleep(l.ctx, forwardRetry)
+					wakeup.Sleep(l.ctx, forwardRetry)
 				}
 				select {
 				case finished <- u.Partition:

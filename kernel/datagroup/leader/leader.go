@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Leader serves one data group for one term. It is the local datagroup.Group, and is safe for
@@ -126,7 +127,7 @@ const sealPoll = 50 * time.Millisecond
 // false if the term ends first.
 func (l *Leader) awaitUnsealed() bool {
 	for raft := l.store.Raft(); raft != nil && raft.Sealed(); {
-		if !kernel.Sleep(l.ctx, sealPoll) {
+		if !wakeup.Sleep(l.ctx, sealPoll) {
 			return false
 		}
 	}

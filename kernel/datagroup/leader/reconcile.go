@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -69,10 +70,7 @@ func (r *reconciler) startPass() {
 	}
 	r.visited = make(map[kernel.TopicID]bool)
 	r.generation.Add(1)
-	select {
-	case r.restart <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(r.restart)
 }
 
 // request returns the next comparison of a topic. l.mu is held.

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // This file serves the consumers of streams, and the consumers that replay an ordinary queue. A replaying consumer does
@@ -155,10 +156,7 @@ func (r *replayReader) SetCapacity(int) {}
 
 // Wake implements kernel.PrefetchWaiter.
 func (r *replayReader) Wake() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(r.wake)
 }
 
 // SetSharedPrefetch implements datagroup.Consumer.

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A split is the last entry of a term, so for clients it is a leader change in both groups. The leader
@@ -48,7 +49,7 @@ func (h *Host) OnSplit(fn func(state *catalog.State, change *catalog.FinishSplit
 func (l *Leader) finishSplit() bool {
 	h := l.host
 	group, note, pending := l.store.LastSplit()
-	for pending && kernel.Sleep(l.ctx, splitPoll) {
+	for pending && wakeup.Sleep(l.ctx, splitPoll) {
 		_, _, pending = l.store.LastSplit()
 	}
 
@@ -61,7 +62,7 @@ func (l *Leader) finishSplit() bool {
 			l.Tasks().Report(splitTask, err)
 			h.cfg.Logger.Warn().Err(err).Uint32("data_group", l.location.Group).
 				Msg("failed to record a split in the catalog; the data group does not serve until it succeeds")
-			kernel.Sleep(l.ctx, retryWait)
+			wakeup.Sleep(l.ctx, retryWait)
 		}
 	}
 	return l.ctx.Err() == nil
@@ -135,7 +136,7 @@ func (l *Leader) withdrawSplit(request *catalog.Split) {
 		if l.ctx.Err() == nil {
 			log.Warn().Err(err).Msg("failed to withdraw a split; will retry")
 		}
-		kernel.Sleep(l.ctx, retryWait)
+		wakeup.Sleep(l.ctx, retryWait)
 		return
 	}
 
@@ -148,7 +149,7 @@ func (l *Leader) withdrawSplit(request *catalog.Split) {
 			}
 			log.Warn().Err(err).Msg(
 				"failed to delete the objects of a withdrawn split from the bucket; retrying while this node leads")
-			if !kernel.Sleep(l.ctx, splitPatience) {
+			if !wakeup.Sleep(l.ctx, splitPatience) {
 				return
 			}
 		}
@@ -252,7 +253,7 @@ func (l *Leader) split(request *catalog.Split, s *store.Split) {
 
 	resume()
 	for resigned && !errors.Is(l.store.Raft().Campaign(l.term), raftgroup.ErrNotLeader) {
-		resigned = kernel.Sleep(h.ctx, campaignRetry)
+		resigned = wakeup.Sleep(h.ctx, campaignRetry)
 	}
 }
 

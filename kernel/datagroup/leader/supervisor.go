@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -80,7 +81,7 @@ func NewSupervisor[K comparable](h *Host, plan func(add func(Job[K]))) *Supervis
 }
 
 // Wake reports that the plan may have changed. It does not block.
-func (s *Supervisor[K]) Wake() { kernel.Signal(s.wake) }
+func (s *Supervisor[K]) Wake() { wakeup.Signal(s.wake) }
 
 // Close stops the workers and waits for them.
 func (s *Supervisor[K]) Close() {
@@ -118,7 +119,7 @@ func (s *Supervisor[K]) run(ctx context.Context) {
 		}
 		began := time.Now()
 		s.update()
-		kernel.Sleep(ctx, min(planRest*time.Since(began), maxPlanRest))
+		wakeup.Sleep(ctx, min(planRest*time.Since(began), maxPlanRest))
 	}
 }
 
@@ -162,7 +163,7 @@ func (s *Supervisor[K]) start(job Job[K], t jobTerm) {
 		defer context.AfterFunc(allowed, cancel)()
 		w.Run(ctx)
 		t.leader.work.end()
-		kernel.Sleep(ctx, restartPause)
+		wakeup.Sleep(ctx, restartPause)
 		cancel()
 		s.mu.Lock()
 		defer s.mu.Unlock()

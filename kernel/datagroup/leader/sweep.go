@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -74,7 +75,7 @@ func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Co
 	task.Expiry = 0 // its successes are reported
 
 	run := func(t *sweepTerm) {
-		retry := kernel.Backoff{Min: pause, Max: max(pause, maxSweepRetry)}
+		retry := wakeup.Backoff{Min: pause, Max: max(pause, maxSweepRetry)}
 		for {
 			for err := sweep(t.ctx, t.leader); err != nil; err = sweep(t.ctx, t.leader) {
 				t.leader.Tasks().Report(task, err)
@@ -92,7 +93,7 @@ func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Co
 			case <-t.ctx.Done():
 			}
 
-			if !kernel.Sleep(t.ctx, pause) {
+			if !wakeup.Sleep(t.ctx, pause) {
 				return
 			}
 		}
@@ -103,7 +104,7 @@ func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Co
 // Wake reports that an owner may have been deleted. It does not block.
 func (s *Sweeper) Wake() {
 	for t := range s.terms.All() {
-		kernel.Signal(t.due)
+		wakeup.Signal(t.due)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // counter is both a publish completion that bounds the publishes in flight and a
@@ -38,7 +39,7 @@ func (c *counter) Deliver(batch []kernel.Delivery) {
 	}
 	c.handle.Credit(len(batch))
 	if c.got.Add(int64(len(batch))) >= c.want {
-		kernel.Signal(c.reached)
+		wakeup.Signal(c.reached)
 	}
 }
 

@@ -5,11 +5,11 @@ import (
 	"math"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // newSnapshotWriter connects a snapshot writer to the group.
@@ -46,7 +46,7 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 			rep.prop.command(fsm.CancelMergeCommand(index)) //nolint:errcheck // it fails on a follower, and the Writer asks again
 		},
 		CompactFailed: rep.compactor.failed,
-		CompactEnded:  func() { kernel.Signal(rep.compactor.wake) },
+		CompactEnded:  func() { wakeup.Signal(rep.compactor.wake) },
 	}, kept)
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -181,7 +182,7 @@ func (a *answers) Flush() {
 	a.mu.Lock()
 	a.flushed = true
 	a.mu.Unlock()
-	kernel.Signal(a.changed)
+	wakeup.Signal(a.changed)
 }
 
 // wait waits for n results and returns them by token.
@@ -241,14 +242,14 @@ func (s *sink) Deliver(batch []kernel.Delivery) {
 	}
 
 	s.mu.Unlock()
-	kernel.Signal(s.changed)
+	wakeup.Signal(s.changed)
 }
 
 func (s *sink) Ended(reason error) {
 	s.mu.Lock()
 	s.ended = reason
 	s.mu.Unlock()
-	kernel.Signal(s.changed)
+	wakeup.Signal(s.changed)
 }
 
 // wait waits for n deliveries in total and returns them.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // mailbox hands items to one goroutine. The poster never waits, and wakes the
@@ -37,7 +37,7 @@ func (m *mailbox[T]) post(items ...T) bool {
 	m.mu.Unlock()
 
 	if was == 0 {
-		kernel.Signal(m.wake)
+		wakeup.Signal(m.wake)
 	}
 	return true
 }
@@ -75,7 +75,7 @@ func (m *mailbox[T]) close() {
 	m.mu.Lock()
 	m.closed = true
 	m.mu.Unlock()
-	kernel.Signal(m.wake)
+	wakeup.Signal(m.wake)
 }
 
 func (m *mailbox[T]) isClosed() bool {

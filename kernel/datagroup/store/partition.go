@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Partition reads one partition's log. Safe for concurrent use.
@@ -127,7 +128,7 @@ func awaitLoaded(search func() error) error {
 func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 	pending := p.p.Log.Pending(offset)
 	if pending != nil && pending.Ready == nil {
-		retry := time.AfterFunc(tickEvery, func() { kernel.Signal(ready) })
+		retry := time.AfterFunc(tickEvery, func() { wakeup.Signal(ready) })
 		return func() { retry.Stop() }
 	}
 	if pending != nil {
@@ -135,7 +136,7 @@ func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 		go func() {
 			select {
 			case <-pending.Ready:
-				kernel.Signal(ready)
+				wakeup.Signal(ready)
 			case <-ctx.Done():
 			}
 		}()

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // qos2Receiver is a sink that also records QoS 2 callbacks.
@@ -38,7 +39,7 @@ func (p *qos2Receiver) note(list *[]uint16, packetIDs []uint16, err error) {
 		p.errs = append(p.errs, err)
 	}
 	p.mu.Unlock()
-	kernel.Signal(p.changed)
+	wakeup.Signal(p.changed)
 }
 
 func (p *qos2Receiver) waitCallbacks(t testing.TB, bound, taken int) {

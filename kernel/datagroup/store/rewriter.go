@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // rewriteEvery is the pause between two rounds of a partition. A round considers only the records below the last one
@@ -204,7 +205,7 @@ func (s *spiller) removeSettled(ctx context.Context) {
 
 	err := s.write(ctx, func(id uint64) *log.Plan { return s.log.Compact(id, *step) })
 	if err == nil {
-		kernel.Signal(s.wake) // to delete the sources
+		wakeup.Signal(s.wake) // to delete the sources
 		return
 	}
 

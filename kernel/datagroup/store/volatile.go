@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // OpenVolatile opens an in-memory group, which confirms without persisting and has no KV
@@ -167,7 +167,7 @@ func (s *spiller) merge(ctx context.Context) {
 	err := s.write(ctx, func(id uint64) *log.Plan { return s.log.Merge(id, ids...) })
 	if err == nil {
 		s.g.metrics.Merges.Add(1)
-		kernel.Signal(s.wake) // to delete the sources
+		wakeup.Signal(s.wake) // to delete the sources
 		return
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // settleTime is the longest that Settle waits. It exceeds the time that an append waits for a
@@ -66,7 +67,7 @@ func (s *sink) Flush() {
 		s.mu.Unlock()
 	}
 	if s.waiting.Load() {
-		kernel.Signal(s.wake)
+		wakeup.Signal(s.wake)
 	}
 }
 

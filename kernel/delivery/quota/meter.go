@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Meter applies the consume rates of a user and a tenant to one connection. It is safe for
@@ -100,7 +101,7 @@ func (m *Meter) Pause() time.Duration {
 // Wait waits until a read may start. It reports false if ctx ends first.
 func (m *Meter) Wait(ctx context.Context) bool {
 	for pause := m.Pause(); pause > 0; pause = m.Pause() {
-		if !kernel.Sleep(ctx, pause) {
+		if !wakeup.Sleep(ctx, pause) {
 			return false
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota/quotapb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -58,7 +59,7 @@ func (r *rates) bucket(key rateKey, limit int64, now time.Time) *bucket {
 	if b == nil {
 		b = newBucket(float64(limit), r.competitionFor(key, now), now)
 		r.buckets[key] = b
-		kernel.Signal(r.used)
+		wakeup.Signal(r.used)
 	}
 	b.setLimit(float64(limit), now)
 	return b

@@ -33,6 +33,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // interval is how often a node announces its demand and polls the stored bytes.
@@ -207,7 +208,7 @@ func (s *Service) shareRates() {
 		case <-s.ctx.Done():
 			return
 		}
-		for active := true; active && kernel.Sleep(s.ctx, interval); {
+		for active := true; active && wakeup.Sleep(s.ctx, interval); {
 			var demands []*quotapb.Demand
 			demands, active = s.rates.share(time.Now())
 			s.announce(demands)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -126,7 +127,7 @@ func (st *Storage) TryAdmit(n int, c Class) bool {
 	if allowed {
 		st.admitted.Add(int64(n))
 	} else if err == nil {
-		kernel.Signal(st.poller.wake)
+		wakeup.Signal(st.poller.wake)
 	}
 	return allowed
 }
@@ -149,7 +150,7 @@ func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
 		if giveUp == nil {
 			giveUp = time.After(pollWait)
 		}
-		kernel.Signal(st.poller.wake)
+		wakeup.Signal(st.poller.wake)
 
 		select {
 		case <-polled:

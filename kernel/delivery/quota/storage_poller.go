@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -86,12 +87,12 @@ func (p *storagePoller) configure(state *catalog.State) {
 	} else {
 		p.tenants.Store(&tenants)
 	}
-	kernel.Signal(p.wake)
+	wakeup.Signal(p.wake)
 }
 
 // run polls at each interval while a tenant has the quota, and sooner if a publish waits.
 func (p *storagePoller) run() {
-	for kernel.Sleep(p.s.ctx, minPollPause) {
+	for wakeup.Sleep(p.s.ctx, minPollPause) {
 		var due <-chan time.Time
 		if p.tenants.Load() != nil {
 			due = time.After(interval)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // indexer indexes the retained messages of one data group for one term of its leader.
@@ -60,7 +61,7 @@ func (ix *indexer) run() {
 			ix.s.cfg.Logger.Error().Err(err).
 				Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
 		}
-		if !kernel.Sleep(ix.ctx, sweepRetry) {
+		if !wakeup.Sleep(ix.ctx, sweepRetry) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -32,7 +33,7 @@ func (ix *indexer) schedule(ms int64) {
 		return
 	}
 	ix.due = ms
-	kernel.Signal(ix.wake)
+	wakeup.Signal(ix.wake)
 }
 
 // runSweeps sweeps when due, until the term ends.

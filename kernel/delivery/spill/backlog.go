@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // recordOverhead is the estimated size of a stored record beyond its key and value, in bytes.
@@ -36,7 +37,7 @@ func (o *outcomes) Completed(_ uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (o *outcomes) Flush() { kernel.Signal(o.stored) }
+func (o *outcomes) Flush() { wakeup.Signal(o.stored) }
 
 func newBacklog(s *Service, topic kernel.TopicID, p *store.Partition) *Backlog {
 	return &Backlog{

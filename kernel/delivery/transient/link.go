@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -96,7 +97,7 @@ func (s *Service) startLink(self string, owner, process kernel.ProcessID) *link 
 
 // run keeps a stream open until ctx ends.
 func (l *link) run(ctx context.Context, self string) {
-	redial := kernel.Backoff{Min: redialMin, Max: redialMax}
+	redial := wakeup.Backoff{Min: redialMin, Max: redialMax}
 	for ctx.Err() == nil {
 		err := l.serve(ctx, self)
 		if wasUp := l.reset(); wasUp {
@@ -156,7 +157,7 @@ func (l *link) tail() *batch {
 	}
 	if n := len(l.queue); n == 0 || l.queue[n-1].Number != 0 || l.queue[n-1].bytes >= batchBytes {
 		l.queue = append(l.queue, &batch{})
-		kernel.Signal(l.wake)
+		wakeup.Signal(l.wake)
 	}
 	return l.queue[len(l.queue)-1]
 }
@@ -229,7 +230,7 @@ func (l *link) discard(m *transientpb.Message, n note) {
 		for _, id := range m.Filters {
 			l.lost[id] = struct{}{}
 		}
-		kernel.Signal(l.wake)
+		wakeup.Signal(l.wake)
 	}
 }
 

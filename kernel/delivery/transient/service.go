@@ -23,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Config holds the dependencies of a Service.
@@ -79,7 +80,7 @@ func New(cfg Config) *Service {
 		cfg.Router.Register(ctx, kernel.Location{Process: id},
 			&transientpb.Transient_ServiceDesc, server{s, ctx, make(map[string]*origin)})
 		s.wanted.Add(1)
-		kernel.Signal(s.wake)
+		wakeup.Signal(s.wake)
 	})
 	s.running.Go(s.run)
 	return s
@@ -91,7 +92,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	for _, op := range changes {
 		switch op := op.(type) {
 		case catalog.RegisterProcess, catalog.EndProcess:
-			kernel.Signal(s.wake)
+			wakeup.Signal(s.wake)
 		case catalog.PutValue:
 			announced = announced || strings.HasPrefix(op.Key, announcementPrefix)
 		}
@@ -99,7 +100,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	if announced {
 		s.announcedAt.Store(after.Revision())
 		s.wanted.Add(1)
-		kernel.Signal(s.wake)
+		wakeup.Signal(s.wake)
 	}
 }
 

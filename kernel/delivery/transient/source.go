@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/transient/transientpb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // source is the receiving end of another node's link. Service.mu guards its fields.
@@ -43,7 +44,7 @@ func (s *Service) announce(f *filter, created bool) {
 			continue
 		}
 		src.unsent[f] = created || src.unsent[f]
-		kernel.Signal(src.wake)
+		wakeup.Signal(src.wake)
 	}
 }
 
@@ -136,7 +137,7 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 	for f := range src.unsent {
 		if size >= batchBytes {
 			u.More = true
-			kernel.Signal(src.wake)
+			wakeup.Signal(src.wake)
 			return u
 		}
 
@@ -176,7 +177,7 @@ func (s *Service) receive(src *source, feeder *Feeder, b *transientpb.Batch) {
 	src.synced = max(src.synced, b.Synced)
 	s.mu.Unlock()
 
-	kernel.Signal(src.wake)
+	wakeup.Signal(src.wake)
 	if b.Synced != 0 {
 		s.changed.Broadcast()
 	}

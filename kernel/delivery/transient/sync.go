@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -42,7 +43,7 @@ func (s *Service) sync(ctx context.Context, filters bool) error {
 	s.version++
 	version := s.version
 	for _, src := range s.sources {
-		kernel.Signal(src.wake)
+		wakeup.Signal(src.wake)
 	}
 	s.mu.Unlock()
 
@@ -120,9 +121,7 @@ func (s *Service) findFailed(ctx context.Context, version uint64, filters bool, 
 			return
 		}
 
-		select {
-		case <-time.After(latePoll):
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, latePoll) {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -45,12 +46,10 @@ func (m *meter) pace(bytes int) error {
 	}
 	wait := time.Duration(float64(m.unpaced) / float64(m.rate) * float64(time.Second))
 	m.unpaced = 0
-	select {
-	case <-time.After(wait):
-		return nil
-	case <-m.ctx.Done():
+	if !wakeup.Sleep(m.ctx, wait) {
 		return m.ctx.Err()
 	}
+	return nil
 }
 
 // copy copies r to w and returns the checksum and number of its bytes.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -40,7 +41,7 @@ func (j *job) fetch(ctx context.Context, group uint32) (stream *cluster.BackupSt
 func retry(ctx context.Context, attempt func() (again bool)) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	backoff := kernel.Backoff{Min: retryMin, Max: retryMax}
+	backoff := wakeup.Backoff{Min: retryMin, Max: retryMax}
 	for attempt() {
 		if !backoff.Wait(ctx) {
 			return

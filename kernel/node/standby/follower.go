@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -105,7 +106,7 @@ func (f *follower) run(ctx context.Context) {
 	asking.Go(func() { f.requestCuts(ctx) })
 
 	f.noteCut()
-	for kernel.Sleep(ctx, pollInterval) {
+	for wakeup.Sleep(ctx, pollInterval) {
 		f.setProgress(f.advance(f.progress()))
 	}
 
@@ -133,7 +134,7 @@ func (f *follower) requestCuts(ctx context.Context) {
 		}
 		f.mu.Unlock()
 
-		kernel.Sleep(ctx, cutInterval-time.Since(asked))
+		wakeup.Sleep(ctx, cutInterval-time.Since(asked))
 	}
 }
 

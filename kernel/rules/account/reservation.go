@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A message that does not fit a connection's own buffer needs a Reservation before it is read further.
@@ -248,10 +250,7 @@ func (b *Buffer) grant() {
 		q.dequeue(r)
 		b.setState(r, true)
 		r.pace.restart(time.Now(), r.received.Load())
-		select {
-		case r.ready <- struct{}{}:
-		default:
-		}
+		wakeup.Signal(r.ready)
 	}
 
 	if (q.waiters.Len() > 0 || q.huge) && !q.sweeping {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // ThrottleLimits configure how failed logins slow down later ones. A zero field takes the default in parentheses.
@@ -225,7 +226,7 @@ func (a *Attempt) sleep(ctx context.Context, d time.Duration) error {
 	a.t.mu.Unlock()
 	defer a.t.mu.Lock()
 
-	kernel.Sleep(ctx, d)
+	wakeup.Sleep(ctx, d)
 	return ctx.Err()
 }
 
@@ -308,7 +309,7 @@ func (a *Attempt) Fail(ctx context.Context) {
 	a.leave() // the next attempt sees the updated counts
 	t.mu.Unlock()
 
-	kernel.Sleep(ctx, t.limits.Floor-time.Since(a.checkedAt))
+	wakeup.Sleep(ctx, t.limits.Floor-time.Since(a.checkedAt))
 }
 
 // leave ends the check. Throttle.mu is held.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A shovel or route is never pruned, because it can have a backlog, even one at another broker that nobody can count. So
@@ -99,7 +100,7 @@ func (c *Changes) awaitNewShovels(ctx context.Context, w *writer) {
 	defer cancel()
 	isStarting := func(s shovel.Status) bool { return s.State == shovel.Starting }
 	for w.err == nil && slices.ContainsFunc(c.b.Shovels.States(ctx, specs), isStarting) {
-		if !kernel.Sleep(ctx, subscribePoll) {
+		if !wakeup.Sleep(ctx, subscribePoll) {
 			return
 		}
 	}

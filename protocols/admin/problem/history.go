@@ -3,14 +3,14 @@ package problem
 import (
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Watch computes the list of problems periodically until Close, so that the age of a problem is known even if nobody
 // asks for the list.
 func (s *Service) Watch() {
 	const pause, largeClusterFactor = 20 * time.Second, 100
-	for took := time.Duration(0); kernel.Sleep(s.ctx, max(pause, largeClusterFactor*min(took, time.Second))); {
+	for took := time.Duration(0); wakeup.Sleep(s.ctx, max(pause, largeClusterFactor*min(took, time.Second))); {
 		begin := time.Now()
 		_, _ = s.listSince(s.ctx, begin.Add(-pause), false) // it fails only after Close
 		took = time.Since(begin)

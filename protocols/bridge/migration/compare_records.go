@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -65,7 +66,7 @@ func (v *survey) compareStarts(ctx context.Context) {
 // t.positions, until the partition has done so or ctx ends.
 func (v *survey) followStart(ctx context.Context, t *TopicReport, index int) {
 	id, start := datagroup.Partition{Topic: t.topic.ID, Index: int32(index)}, t.source.Partitions[index].Start
-	for pause := time.Duration(0); t.positions[index].Start < start && kernel.Sleep(ctx, pause); pause = startPoll {
+	for pause := time.Duration(0); t.positions[index].Start < start && wakeup.Sleep(ctx, pause); pause = startPoll {
 		if at, err := v.s.write(ctx, id, &datagrouppb.CopyRequest{Start: start}); err == nil {
 			t.positions[index] = at
 		}

@@ -12,12 +12,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // followOffsets copies the offsets of Kafka's groups again and again until ctx ends. It pauses four times as long as a
 // copy took, within refreshInterval and requestTimeout, so that copying takes about a fifth of the time at most.
 func (src *source) followOffsets(ctx context.Context) {
-	for pause := time.Duration(0); kernel.Sleep(ctx, pause); {
+	for pause := time.Duration(0); wakeup.Sleep(ctx, pause); {
 		began := time.Now()
 		src.note(groupsPart, src.copyOffsetsOnce(ctx))
 		pause = min(max(refreshInterval, 4*time.Since(began)), requestTimeout)

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -384,7 +385,7 @@ func (src *source) fetch(ctx context.Context) (batch []*shovel.Message) {
 		reads = append(reads, &step.read)
 	}
 	if len(reads) == 0 {
-		kernel.Sleep(ctx, fetchWait)
+		wakeup.Sleep(ctx, fetchWait)
 		return nil
 	}
 

@@ -11,8 +11,8 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqpmessage"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // AMQP 0-9-1 has no credit: each acknowledgement lets the broker deliver another message, and a consumer's prefetch
@@ -89,7 +89,7 @@ func (s *amqpSource) convert(sub *subscription, deliveries <-chan amqp091.Delive
 // poll fills the buffer with basic.get instead of a consumer, until sub is cancelled or the channel closes.
 func (s *amqpSource) poll(sub *subscription) {
 	defer close(sub.ended)
-	pause := kernel.Backoff{Min: minPollPause, Max: maxPollPause}
+	pause := wakeup.Backoff{Min: minPollPause, Max: maxPollPause}
 	for !sub.cancelled.Load() && !s.channel.IsClosed() {
 		if s.unsettled.Load() < int64(sub.window) {
 			d, ok, err := s.channel.Get(s.queue, false)

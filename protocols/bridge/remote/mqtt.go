@@ -20,6 +20,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // bridgeQoS is the QoS of both sources and targets. QoS 0 has no confirm. QoS 2 would not help, because a shovel may
@@ -60,7 +61,7 @@ func (pinger) Run(ctx context.Context, conn net.Conn, keepAlive uint16) error {
 	if keepAlive > 0 {
 		interval = min(interval, time.Duration(keepAlive)*time.Second/2)
 	}
-	for kernel.Sleep(ctx, interval) {
+	for wakeup.Sleep(ctx, interval) {
 		if _, err := packets.NewControlPacket(packets.PINGREQ).WriteTo(conn); err != nil {
 			return err
 		}

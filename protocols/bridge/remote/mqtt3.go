@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // The client of paho.mqtt.golang cannot pause its reads without missing PINGRESP, so this file uses only the library's
@@ -208,10 +209,7 @@ func (s *mqtt3Source) handle(p packets.ControlPacket) error {
 		if slices.ContainsFunc(p.ReturnCodes, func(code byte) bool { return code > bridgeQoS }) {
 			return fmt.Errorf("the broker has refused the subscription to '%s'", s.filter)
 		}
-		select {
-		case s.subscribed <- struct{}{}:
-		default:
-		}
+		wakeup.Signal(s.subscribed)
 	case *packets.PublishPacket:
 		if p.Qos > bridgeQoS {
 			return errors.New(

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // CollectsHere reports whether a source is an exchange or an MQTT filter of this cluster. Its shovel collects the
@@ -123,7 +124,7 @@ type binder struct {
 // Run implements leader.Worker. The shovel's status shows a failure.
 func (b *binder) Run(ctx context.Context) {
 	if b.s.restoreQueue(ctx, b.spec) != nil {
-		kernel.Sleep(ctx, defaultMaxBackoff)
+		wakeup.Sleep(ctx, defaultMaxBackoff)
 	}
 }
 

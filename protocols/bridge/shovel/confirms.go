@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Confirms collects the outcomes of the publishes of a target within the cluster.
@@ -92,4 +93,4 @@ func (c *Confirms) Completed(token uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (c *Confirms) Flush() { kernel.Signal(c.flushed) }
+func (c *Confirms) Flush() { wakeup.Signal(c.flushed) }

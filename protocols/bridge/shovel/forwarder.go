@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // forwarder sends the messages of one open source in batches, in the order of the source. A failed message holds up all
@@ -95,7 +95,7 @@ func (f *forwarder) nextAfterDenial(ctx, grace context.Context) ([]*Message, err
 // receiveWithin returns the messages that arrive within a time, if the window has room for them.
 func (f *forwarder) receiveWithin(ctx context.Context, wait time.Duration) ([]*Message, error) {
 	if f.ended || f.window.isFull() || f.denied.topics() >= f.window.limits.deniedTopics {
-		kernel.Sleep(ctx, wait)
+		wakeup.Sleep(ctx, wait)
 		return nil, ctx.Err()
 	}
 	return f.add(receiveFor(ctx, f.window.source, wait))
@@ -138,7 +138,7 @@ func (f *forwarder) forward(ctx, grace context.Context, batch []*Message) error 
 		}
 
 		if hasUsedUpAttempts(batch[n-1]) { // an outage must not turn a backlog into dead letters at full speed
-			kernel.Sleep(ctx, f.r.retry.Min)
+			wakeup.Sleep(ctx, f.r.retry.Min)
 		}
 		batch = batch[n:]
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // noTimeout replaces the consumer timeout. A blocked runner holds its messages, and each timeout
@@ -133,7 +134,7 @@ func (s *GroupSource) Deliver(batch []kernel.Delivery) {
 		s.consumer.Credit(-s.credit)
 		s.credit = 0
 	}
-	kernel.Signal(s.arrived)
+	wakeup.Signal(s.arrived)
 }
 
 // Ended implements kernel.Receiver.
@@ -141,7 +142,7 @@ func (s *GroupSource) Ended(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = reason
-	kernel.Signal(s.arrived)
+	wakeup.Signal(s.arrived)
 }
 
 // Receive implements Source.

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -27,13 +27,13 @@ type pacedSource struct {
 	t *shovelTask
 	// ctx is the context of the shovel. The context of Receive may be short, and would interrupt a request.
 	ctx     context.Context
-	full    kernel.Backoff
+	full    wakeup.Backoff
 	waiting bool // the target had no room at the last two checks
 	blocked bool // this source has reported the shovel as blocked
 }
 
 func newPacedSource(ctx context.Context, t *shovelTask, source Limited) *pacedSource {
-	return &pacedSource{Limited: source, t: t, ctx: ctx, full: kernel.Backoff{Min: minBackoff, Max: roomInterval}}
+	return &pacedSource{Limited: source, t: t, ctx: ctx, full: wakeup.Backoff{Min: minBackoff, Max: roomInterval}}
 }
 
 // adjust limits the source to the room at the target. full says why there is no room, and err is a failure of the

@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -55,7 +56,7 @@ type Runner struct {
 	task   Task
 	log    zerolog.Logger
 	limits windowLimits
-	retry  kernel.Backoff
+	retry  wakeup.Backoff
 	// allow returns why a message must wait at the source, or nil. It is called after Task.Admit.
 	allow func(*Message) error
 
@@ -87,7 +88,7 @@ func NewRunner(task Task, maxBackoff time.Duration, log zerolog.Logger) *Runner 
 		log:    log,
 		allow:  func(*Message) error { return nil },
 		limits: windowLimits{unsettled: maxUnsettled, pending: MaxBatch, deniedTopics: MaxBatch},
-		retry:  kernel.Backoff{Min: minBackoff, Max: cmp.Or(maxBackoff, defaultMaxBackoff)},
+		retry:  wakeup.Backoff{Min: minBackoff, Max: cmp.Or(maxBackoff, defaultMaxBackoff)},
 	}
 }
 
@@ -237,7 +238,7 @@ func (r *Runner) pause(ctx context.Context, failure error) {
 		return
 	}
 	r.block(failure)
-	kernel.Sleep(ctx, r.retry.Next())
+	wakeup.Sleep(ctx, r.retry.Next())
 }
 
 // block reports a failure that keeps all messages waiting, and logs it once it has lasted.

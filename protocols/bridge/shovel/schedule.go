@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // outageSequences is how many sequences must begin to fail, with no success in between, before the schedule assumes an
@@ -23,7 +23,7 @@ type sequence struct {
 	failure error
 	since   time.Time
 	due     time.Time // of the next attempt
-	retry   kernel.Backoff
+	retry   wakeup.Backoff
 }
 
 // explain returns the failure of a sequence with its name.
@@ -52,7 +52,7 @@ func (q *sequence) explain() error {
 // ends as soon as a further key fails, and the messages that arrive during an outage have all their pauses.
 type schedule struct {
 	concurrency int
-	retry       kernel.Backoff // its limits are those of each sequence and of the pause
+	retry       wakeup.Backoff // its limits are those of each sequence and of the pause
 
 	named    map[string]*sequence // those with a name, in any state
 	ready    []*sequence          // by order
@@ -68,12 +68,12 @@ type schedule struct {
 
 	begunToFail int           // sequences since the last success
 	pause       time.Duration // between two probes; 0 unless it is paused
-	pauses      kernel.Backoff
+	pauses      wakeup.Backoff
 	nextProbe   time.Time // of a ready sequence
 	nextRetry   time.Time // of a waiting one, while it is paused
 }
 
-func newSchedule(concurrency int, retry kernel.Backoff) *schedule {
+func newSchedule(concurrency int, retry wakeup.Backoff) *schedule {
 	retry.Reset()
 	return &schedule{
 		concurrency: concurrency,

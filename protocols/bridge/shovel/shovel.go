@@ -22,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpb"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // saveInterval is how often a shovel stores its counts if it has no position to store.
@@ -568,7 +569,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 	})
 
 	if t.position == nil && p.Remaining == nil {
-		kernel.Signal(t.counted)
+		wakeup.Signal(t.counted)
 		return nil
 	}
 	return t.save(ctx)
@@ -584,9 +585,9 @@ func (t *shovelTask) saveCounts(ctx context.Context) {
 		}
 
 		if err := t.save(ctx); err != nil { // no message depends on the counts, so just try again
-			kernel.Signal(t.counted)
+			wakeup.Signal(t.counted)
 		}
-		kernel.Sleep(ctx, saveInterval)
+		wakeup.Sleep(ctx, saveInterval)
 	}
 }
 

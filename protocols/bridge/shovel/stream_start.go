@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A shovel reads a stream or topic of this cluster through a share group of its own. The position in this file applies
@@ -102,7 +103,7 @@ func (s *Service) lacksStart(spec *Spec) bool {
 // awaitStart gives Put time to declare the share group of a new shovel, which is more exact than lateStart.
 func (s *Service) awaitStart(ctx context.Context, spec *Spec) {
 	for s.lacksStart(spec) && kernel.Now().Sub(spec.Created).Abs() < declareWait {
-		if !kernel.Sleep(ctx, declarePoll) {
+		if !wakeup.Sleep(ctx, declarePoll) {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Limits bounds the resources used by groups. Zero fields take the documented
@@ -311,10 +312,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	}
 	// This timer is now the earliest, so the goroutine that waits for the timers may have to wake sooner.
 	if e.index == 0 {
-		select {
-		case c.wake <- struct{}{}:
-		default:
-		}
+		wakeup.Signal(c.wake)
 	}
 	return out
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // AckObserver is notified of what peers have acknowledged to this node: log entries and
@@ -258,10 +260,7 @@ func (p *observedPipeline) pass(look func(raft.AppendFuture)) {
 			}
 
 			p.inFlight.Add(-1)
-			select {
-			case p.answered <- struct{}{}:
-			default: // a signal is already pending
-			}
+			wakeup.Signal(p.answered)
 		case <-p.stop:
 			return
 		}

@@ -13,6 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -199,9 +201,7 @@ func (m *Mux) accept() {
 				return
 			}
 			m.cfg.Logger.Warn().Err(err).Msg("failed to accept a cluster connection; retrying")
-			select {
-			case <-time.After(50 * time.Millisecond): // most likely out of file descriptors
-			case <-m.ctx.Done():
+			if !wakeup.Sleep(m.ctx, 50*time.Millisecond) { // most likely out of file descriptors
 				return
 			}
 			continue

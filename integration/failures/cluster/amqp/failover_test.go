@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // amqpClient publishes with confirms and consumes a shared and an exclusive queue. It
@@ -130,7 +131,7 @@ func (k *amqpClient) publish(ctx context.Context) {
 func (k *amqpClient) waitProgress() {
 	k.t.Helper()
 	until := time.Now().Add(clustertest.RecoveryTimeout)
-	for n := k.count.Load() + 50; k.count.Load() < n; clustertest.Pause(context.Background(), 10*time.Millisecond) {
+	for n := k.count.Load() + 50; k.count.Load() < n; wakeup.Sleep(context.Background(), 10*time.Millisecond) {
 		select {
 		case reason := <-k.closed:
 			k.t.Fatalf("node %d: the connection has ended: %v", k.node.ID, reason)
@@ -261,7 +262,7 @@ func consumed(t *testing.T, clients []*amqpClient, seen *sync.Map) {
 						body, clustertest.RecoveryTimeout, distinct)
 					return false
 				}
-				clustertest.Pause(context.Background(), 10*time.Millisecond)
+				wakeup.Sleep(context.Background(), 10*time.Millisecond)
 			}
 		})
 		t.Logf("node %d: %d confirmed", k.node.ID, total)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Each message is delayed, dead-lettered and shovelled by the leader of the home group, which moves.
@@ -42,7 +42,7 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 	moving, moved := context.WithCancel(t.Context())
 	go func() {
 		defer moved()
-		for i := 1; i <= 6 && kernel.Sleep(moving, 300*time.Millisecond); i++ {
+		for i := 1; i <= 6 && wakeup.Sleep(moving, 300*time.Millisecond); i++ {
 			if err := c.Nodes[i%3].Lead(); err != nil {
 				t.Errorf("move %d: %v", i, err)
 			}
@@ -57,7 +57,7 @@ func TestOwnPublishesArriveOnceOverPlannedMoves(t *testing.T) {
 		}))
 	}
 
-	for ; kernel.Sleep(moving, 2*time.Millisecond); sent++ {
+	for ; wakeup.Sleep(moving, 2*time.Millisecond); sent++ {
 		publish(strconv.Itoa(sent))
 	}
 	deliveries, err := a.Channel.Consume("arrived", "", true, false, false, false, nil)

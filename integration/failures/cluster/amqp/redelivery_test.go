@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // isolation separates a consumer from the leader while its connection stays open.
@@ -151,7 +152,7 @@ func takesOver(a *clustertest.Fixture, c *clustertest.Connection, queue string, 
 		}
 
 		if err != nil {
-			clustertest.Pause(a.T.Context(), clustertest.Retry)
+			wakeup.Sleep(a.T.Context(), clustertest.Retry)
 		}
 		return err == nil
 	})

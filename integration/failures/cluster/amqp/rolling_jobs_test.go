@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Workers with long jobs stay on one node while the others are restarted in turn, twice. No AMQP
@@ -41,7 +42,7 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 
 	published := 0
 	publishFor := func(d time.Duration, until <-chan struct{}) {
-		for end := time.Now().Add(d); ; clustertest.Pause(t.Context(), 500*time.Millisecond) {
+		for end := time.Now().Add(d); ; wakeup.Sleep(t.Context(), 500*time.Millisecond) {
 			for _, w := range workloads {
 				w.Publish(strconv.Itoa(published))
 			}

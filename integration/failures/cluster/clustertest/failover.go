@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -24,7 +25,7 @@ func Confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Durati
 		if confirmedBy(nodes[i%len(nodes)]) {
 			return time.Since(begin)
 		}
-		Pause(context.Background(), 10*time.Millisecond)
+		wakeup.Sleep(context.Background(), 10*time.Millisecond)
 	}
 
 	t.Errorf("no node confirmed within %v", RecoveryBound)

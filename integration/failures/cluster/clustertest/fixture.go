@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -123,7 +124,7 @@ func (a *Fixture) Nodes() []*harness.Node {
 
 // Hold waits for a random time between d and 1.5*d.
 func (a *Fixture) Hold(d time.Duration) {
-	Pause(context.Background(), d+time.Duration(a.Rand.Int64N(int64(d)/2)))
+	wakeup.Sleep(context.Background(), d+time.Duration(a.Rand.Int64N(int64(d)/2)))
 }
 
 // Leader returns the leader of the Home group, which with ClusterConfig.DataGroups 1 leads

@@ -19,6 +19,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Grace bounds the time to detect a dead connection, including the hop between nodes.
@@ -296,7 +297,7 @@ func (l *load) Settle(timeout time.Duration) {
 		for _, group := range groups[name] {
 			left := topic.Undelivered(group)
 			for shrunk := time.Now(); len(left) > 0 && time.Since(shrunk) < timeout; {
-				Pause(context.Background(), 200*time.Millisecond)
+				wakeup.Sleep(context.Background(), 200*time.Millisecond)
 				before := len(left)
 				left = topic.Undelivered(group)
 				if len(left) < before {
@@ -398,16 +399,7 @@ func (l *load) WaitProgress(timeout time.Duration) {
 			l.t.Errorf("after %v stuck: %v", timeout, stuck)
 			return
 		}
-		Pause(context.Background(), 20*time.Millisecond)
-	}
-}
-
-func Pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
+		wakeup.Sleep(context.Background(), 20*time.Millisecond)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // window is how many publishes of a connection wait for their confirm.
@@ -27,7 +28,7 @@ func (l *load) publishAMQP(ctx context.Context, c *client) {
 			conn.Close()
 		}
 		if err != nil {
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 		}
 	}
 }
@@ -92,7 +93,7 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *Connection) {
 
 	c.pending = append(unsure, again...)
 	if len(c.pending) > 0 {
-		Pause(ctx, Retry)
+		wakeup.Sleep(ctx, Retry)
 	}
 }
 
@@ -110,7 +111,7 @@ func (l *load) consumerAMQP(topic historyOf, group, queue string) func(context.C
 				conn.Close()
 			}
 			if err != nil {
-				Pause(ctx, Retry)
+				wakeup.Sleep(ctx, Retry)
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Answered reports whether err is a broker error with the given code.
@@ -22,19 +23,19 @@ func (l *load) name(ctx context.Context, c *client) {
 	for ctx.Err() == nil {
 		conn, err := DialAMQP(c.node())
 		if err != nil {
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 			continue
 		}
 
 		c.epoch++
 		for n := 20 + c.rng.IntN(100); n > 0 && ctx.Err() == nil && err == nil; n-- {
 			err = l.nameOnce(c, conn)
-			Pause(ctx, 20*time.Millisecond)
+			wakeup.Sleep(ctx, 20*time.Millisecond)
 		}
 
 		conn.Close()
 		if err != nil {
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 		}
 	}
 }

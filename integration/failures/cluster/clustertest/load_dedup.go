@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // DedupID is the header with the id by which a message that is published again is known.
@@ -59,7 +60,7 @@ func (r *repeater) connect(fresh, ctx context.Context) {
 		over = r.overMQTT
 	}
 	if err := over(fresh, ctx); err != nil || len(r.client.pending) > 0 {
-		Pause(ctx, Retry)
+		wakeup.Sleep(ctx, Retry)
 	}
 }
 
@@ -188,7 +189,7 @@ func (r *repeater) overMQTT(fresh, ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		Pause(ctx, r.client.load.pace)
+		wakeup.Sleep(ctx, r.client.load.pace)
 	}
 	return nil
 }

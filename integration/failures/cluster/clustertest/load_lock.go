@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // lockQueue implements a lock, held by its exclusive consumer. Its records are fencing
@@ -121,7 +122,7 @@ func (l *load) lock(ctx context.Context, c *client) {
 	for ctx.Err() == nil {
 		conn, err := DialAMQP(c.node())
 		if err != nil {
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 			continue
 		}
 
@@ -139,7 +140,7 @@ func (l *load) lock(ctx context.Context, c *client) {
 		if err != nil { // on success the lock was already released
 			h.gone()
 			h.write()
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 		}
 	}
 }
@@ -182,7 +183,7 @@ func (h *holder) once(ctx context.Context) (err error) {
 	h.token, h.number = 0, -1
 	denied, err := h.acquire()
 	if denied {
-		Pause(ctx, time.Duration(20+h.client.rng.IntN(200))*time.Millisecond)
+		wakeup.Sleep(ctx, time.Duration(20+h.client.rng.IntN(200))*time.Millisecond)
 		return nil
 	}
 
@@ -192,7 +193,7 @@ func (h *holder) once(ctx context.Context) (err error) {
 	for n := h.client.rng.IntN(10); n > 0 && err == nil; n-- {
 		if err = h.prove(); err == nil {
 			h.write()
-			Pause(ctx, 50*time.Millisecond)
+			wakeup.Sleep(ctx, 50*time.Millisecond)
 		}
 	}
 
@@ -201,7 +202,7 @@ func (h *holder) once(ctx context.Context) (err error) {
 	}
 	if err == nil {
 		err = h.ch.Close()
-		Pause(ctx, time.Duration(h.client.rng.IntN(100))*time.Millisecond)
+		wakeup.Sleep(ctx, time.Duration(h.client.rng.IntN(100))*time.Millisecond)
 	}
 	return err
 }
@@ -306,7 +307,7 @@ func (h *holder) tried(got history.Token) (history.Token, error) {
 		return got, nil
 	}
 	if h.hand.Redelivered {
-		Pause(context.Background(), time.Duration(50+h.client.rng.IntN(300))*time.Millisecond)
+		wakeup.Sleep(context.Background(), time.Duration(50+h.client.rng.IntN(300))*time.Millisecond)
 	}
 	late := h.load.locks.wasSettled(got.Number)
 	if err := h.hand.Nack(false, true); err != nil {
@@ -399,7 +400,7 @@ func (h *holder) settleLate(ctx context.Context) {
 	if h.number < 0 {
 		return
 	}
-	for until := time.Now().Add(5 * time.Second); !h.load.locks.elsewhere(h.number, h.who); Pause(ctx, 5*time.Millisecond) {
+	for until := time.Now().Add(5 * time.Second); !h.load.locks.elsewhere(h.number, h.who); wakeup.Sleep(ctx, 5*time.Millisecond) {
 		if time.Now().After(until) || ctx.Err() != nil || h.conn.Conn.IsClosed() {
 			return
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 func memberName(c *client) string { return fmt.Sprintf("%s#%d", c.name, c.epoch) }
@@ -75,7 +76,7 @@ func (l *load) publishMQTT(ctx context.Context, c *client) {
 		m, broken, err := DialMQTT(ctx, c.node(), memberName(c), nil)
 
 		if err != nil {
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 			continue
 		}
 
@@ -103,12 +104,12 @@ func (l *load) publishMQTT(ctx context.Context, c *client) {
 			if err != nil || IsClosed(broken) {
 				break
 			}
-			Pause(ctx, l.pace)
+			wakeup.Sleep(ctx, l.pace)
 		}
 
 		Leave(m)
 		if len(c.pending) > 0 {
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 		}
 	}
 }
@@ -128,7 +129,7 @@ func (l *load) consumerMQTT(topic historyOf, group, filter string) func(context.
 		for ctx.Err() == nil {
 			c.epoch++
 			if err := l.subscribeOn(ctx, c, topic, group, filter); err != nil {
-				Pause(ctx, Retry)
+				wakeup.Sleep(ctx, Retry)
 			}
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -131,7 +132,7 @@ func (l *load) publishQoS2(ctx context.Context, c *client) {
 	context.AfterFunc(ctx, func() { time.AfterFunc(RecoveryTimeout, cancel) })
 	for ctx.Err() == nil || len(p.flights) > 0 && last.Err() == nil {
 		if p.connect() != nil || p.run(ctx) != nil {
-			Pause(last, Retry)
+			wakeup.Sleep(last, Retry)
 		}
 	}
 
@@ -152,7 +153,7 @@ func (p *qos2Publisher) run(ctx context.Context) error {
 	for time.Now().Before(p.until) && (ctx.Err() == nil || len(p.flights) > 0) {
 		var err error
 		if len(p.flights) < qos2Window && ctx.Err() == nil {
-			Pause(ctx, 2*p.load.pace)
+			wakeup.Sleep(ctx, 2*p.load.pace)
 			err = p.send(p.next())
 		} else {
 			err = p.receive()
@@ -281,7 +282,7 @@ func (l *load) subscribeQoS2(c *client, topic *history.Topic, group, filter stri
 			for err == nil && ctx.Err() == nil && time.Now().Before(s.until) {
 				err = s.receive()
 			}
-			Pause(ctx, Retry)
+			wakeup.Sleep(ctx, Retry)
 		}
 	}
 }

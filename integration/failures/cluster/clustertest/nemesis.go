@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/history"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Nemesis injects a fault and later removes it. Leader and follower in its name refer to the
@@ -206,7 +207,7 @@ func (a *Fixture) waitAllGroups(nodes []*harness.Node) {
 				a.T.Errorf("node %d did not confirm a publish to all data groups within %v: %v", n.ID, RecoveryBound, err)
 				break
 			}
-			Pause(a.T.Context(), Retry)
+			wakeup.Sleep(a.T.Context(), Retry)
 		}
 	}
 }
@@ -455,7 +456,7 @@ func (a *Fixture) ResetAll() {
 // StepBack sets a clock back by a minute, for longer than it takes to declare a connection dead.
 func (a *Fixture) StepBack(n *harness.Node) {
 	a.Must(n.StepClock(-time.Minute), "set the clock of node %d back", n.ID)
-	Pause(a.T.Context(), 26*time.Second)
+	wakeup.Sleep(a.T.Context(), 26*time.Second)
 	a.Must(n.StepClock(0), "correct the clock of node %d", n.ID)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -123,7 +124,7 @@ func (a *Fixture) awaitSplit(timeout time.Duration, begin func()) bool {
 		before[n] = len(splitsLogged(n))
 	}
 	begin()
-	for end := time.Now().Add(timeout); time.Now().Before(end); Pause(a.T.Context(), 5*time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); wakeup.Sleep(a.T.Context(), 5*time.Millisecond) {
 		for n, count := range before {
 			if lines := splitsLogged(n); len(lines) > count {
 				a.T.Logf("node %d: %s", n.ID, lines[count])
@@ -160,7 +161,7 @@ func duringSplit(name string, fault func(*Fixture)) Nemesis {
 			}
 		}
 
-		Pause(a.T.Context(), time.Duration(a.Rand.IntN(100))*time.Millisecond)
+		wakeup.Sleep(a.T.Context(), time.Duration(a.Rand.IntN(100))*time.Millisecond)
 		fault(a)
 		finish()
 	}}
@@ -182,7 +183,7 @@ func (a *Fixture) beginIsolation(through []*harness.Node) (finish func(), began 
 	return func() {
 		asking.Wait()
 		var err error
-		for end := time.Now().Add(RecoveryTimeout); time.Now().Before(end); Pause(a.T.Context(), Retry) {
+		for end := time.Now().Add(RecoveryTimeout); time.Now().Before(end); wakeup.Sleep(a.T.Context(), Retry) {
 			if _, err = through[0].Isolate(queue); err == nil {
 				return
 			}

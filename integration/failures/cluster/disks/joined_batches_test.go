@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 func TestJoinedSegmentsAreIdenticalAfterKillsAndRepairEachOther(t *testing.T) {
@@ -54,7 +55,7 @@ func killDuringFlush(t *testing.T, victim *harness.Node, ch *amqp.Channel) {
 	var killed atomic.Bool
 	killer.Go(func() {
 		for before := files(); files() == before && t.Context().Err() == nil; {
-			clustertest.Pause(t.Context(), time.Millisecond)
+			wakeup.Sleep(t.Context(), time.Millisecond)
 		}
 		victim.Kill()
 		killed.Store(true)

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // confirmEverywhere publishes to a queue in each data group through n, and waits for the confirms.
@@ -193,7 +194,7 @@ func TestRejectingFirewallIsNoCrash(t *testing.T) {
 	for _, n := range a.Without(victim) {
 		a.Cluster.Net.Both(n.ID, victim.ID, harness.Link{Reject: true})
 	}
-	clustertest.Pause(t.Context(), 4500*time.Millisecond)
+	wakeup.Sleep(t.Context(), 4500*time.Millisecond)
 	a.Cluster.Net.Heal()
 
 	a.WaitHealthy()

@@ -23,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // kafkaConn is a connection of a Kafka client to one node that is never opened again.
@@ -205,7 +206,7 @@ func TestLibrdkafkaDuringLeaderTransfers(t *testing.T) {
 	moves.Go(func() {
 		for round := 0; moving.Err() == nil; round++ {
 			move(k, round)
-			clustertest.Pause(moving, 500*time.Millisecond)
+			wakeup.Sleep(moving, 500*time.Millisecond)
 		}
 	})
 
@@ -258,7 +259,7 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 	var faults sync.WaitGroup
 	faults.Go(func() {
 		for round := 0; ; round++ {
-			clustertest.Pause(producing, 3*time.Second)
+			wakeup.Sleep(producing, 3*time.Second)
 			if producing.Err() != nil {
 				return
 			}
@@ -268,13 +269,13 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 			}
 			if round%3 == 2 {
 				harness.Must(t, leader.Pause())
-				clustertest.Pause(producing, 4*time.Second)
+				wakeup.Sleep(producing, 4*time.Second)
 				harness.Must(t, leader.Continue())
 				continue
 			}
 
 			leader.Kill()
-			clustertest.Pause(producing, 2*time.Second)
+			wakeup.Sleep(producing, 2*time.Second)
 			harness.Must(t, leader.Run())
 		}
 	})
@@ -318,7 +319,7 @@ func TestKafkaOverCuts(t *testing.T) {
 
 		t.Logf("the others write %v after node %d, coordinating: %v, was cut off",
 			time.Since(begin).Round(time.Millisecond), lonely.ID, leads)
-		clustertest.Pause(k.Context, 5*time.Second)
+		wakeup.Sleep(k.Context, 5*time.Second)
 		k.Cluster.Net.Heal()
 	})
 }

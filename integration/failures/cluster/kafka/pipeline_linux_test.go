@@ -26,6 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A pipeline's workers copy each record of the topic input to both outputs, exactly once, while
@@ -123,7 +124,7 @@ func runPipelineWorker(ctx context.Context, brokers []string, id string) error {
 		if len(crash) > 0 {
 			return errors.New("ended before sending the offsets")
 		}
-		clustertest.Pause(ctx, 100*time.Millisecond)
+		wakeup.Sleep(ctx, 100*time.Millisecond)
 		_, err = s.End(ctx, kgo.TransactionEndTry(commit && stored))
 	}
 	return err
@@ -136,7 +137,7 @@ type pipelineWorker struct {
 }
 
 func (w *pipelineWorker) run(ctx context.Context, t *testing.T, brokers string, command workerCommand) {
-	for ; ctx.Err() == nil; clustertest.Pause(ctx, 200*time.Millisecond) {
+	for ; ctx.Err() == nil; wakeup.Sleep(ctx, 200*time.Millisecond) {
 		id := *w.id.Load()
 		argv, env := command(brokers, id)
 		cmd := harness.ClientCommand(ctx, t, argv...)
@@ -241,7 +242,7 @@ func (p *pipeline) dial(opts ...kgo.Opt) *kgo.Client {
 
 // feed produces the numbers from 0.
 func (p *pipeline) feed(ctx context.Context) {
-	for ; ctx.Err() == nil; clustertest.Pause(ctx, 10*time.Millisecond) {
+	for ; ctx.Err() == nil; wakeup.Sleep(ctx, 10*time.Millisecond) {
 		value := []byte(strconv.Itoa(p.inputs))
 		p.inputs++
 		p.client.Produce(p.ctx, &kgo.Record{Topic: "input", Key: value, Value: value}, func(_ *kgo.Record, err error) {
@@ -271,7 +272,7 @@ func (p *pipeline) reconnect(session func(harness.Addresses)) {
 	p.running.Go(func() {
 		for i := 0; p.ctx.Err() == nil; i++ {
 			session(p.Cluster.Nodes[i%len(p.Cluster.Nodes)].Addresses)
-			clustertest.Pause(p.ctx, 200*time.Millisecond)
+			wakeup.Sleep(p.ctx, 200*time.Millisecond)
 		}
 	})
 }
@@ -312,7 +313,7 @@ func (p *pipeline) readMQTT(topic string) {
 		}
 		defer c.Disconnect(0)
 		for c.IsConnectionOpen() && p.ctx.Err() == nil {
-			clustertest.Pause(p.ctx, 100*time.Millisecond)
+			wakeup.Sleep(p.ctx, 100*time.Millisecond)
 		}
 	})
 }

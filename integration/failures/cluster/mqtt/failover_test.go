@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // mqttSubscriber is an MQTT client with a persistent session. It reconnects after a disconnect
@@ -83,7 +84,7 @@ func (h *mqttSubscriber) lost(reason any) {
 // has waits for n messages of a topic.
 func (h *mqttSubscriber) has(topic string, n int) {
 	h.t.Helper()
-	for until := time.Now().Add(clustertest.RecoveryTimeout); ; clustertest.Pause(context.Background(), 20*time.Millisecond) {
+	for until := time.Now().Add(clustertest.RecoveryTimeout); ; wakeup.Sleep(context.Background(), 20*time.Millisecond) {
 		h.mu.Lock()
 		got := len(h.seen[topic])
 		h.mu.Unlock()
@@ -143,7 +144,7 @@ func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 	harness.Must(t, err)
 	var resuming sync.WaitGroup
 	resuming.Go(func() {
-		for ctx := t.Context(); ctx.Err() == nil; clustertest.Pause(ctx, clustertest.Retry) {
+		for ctx := t.Context(); ctx.Err() == nil; wakeup.Sleep(ctx, clustertest.Retry) {
 			if clustertest.IsClosed(c.Done()) && h.mayResume.Load() {
 				if next, err := connect(false); err == nil {
 					c = next
@@ -187,7 +188,7 @@ type mqttPublisher struct {
 // WaitProgress waits until more is confirmed.
 func (s *mqttPublisher) waitProgress() {
 	s.t.Helper()
-	for n, until := s.count.Load()+30, time.Now().Add(clustertest.RecoveryTimeout); s.count.Load() < n; clustertest.Pause(context.Background(),
+	for n, until := s.count.Load()+30, time.Now().Add(clustertest.RecoveryTimeout); s.count.Load() < n; wakeup.Sleep(context.Background(),
 		10*time.Millisecond) {
 		if time.Now().After(until) {
 			s.t.Fatalf("%s: nothing is confirmed any more", s.topic)
@@ -245,7 +246,7 @@ func (s *mqttPublisher) publishV5(ctx context.Context) {
 			if !s.mayEnd.Load() {
 				s.t.Errorf("%s: %v", s.topic, err)
 			}
-			clustertest.Pause(ctx, clustertest.Retry)
+			wakeup.Sleep(ctx, clustertest.Retry)
 			continue
 		}
 
@@ -254,7 +255,7 @@ func (s *mqttPublisher) publishV5(ctx context.Context) {
 			answer, err := c.Publish(try, &paho.Publish{Topic: s.topic, QoS: 1, Payload: []byte(fmt.Sprint(n))})
 			cancel()
 			if answer != nil && answer.ReasonCode >= 0x80 {
-				clustertest.Pause(ctx, clustertest.Retry)
+				wakeup.Sleep(ctx, clustertest.Retry)
 				continue // certainly not done
 			}
 

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	packet "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // windowOf is how many publishes a streamer has in flight.
@@ -55,7 +56,7 @@ func (s *streamer) run(ctx context.Context) {
 			s.mu.Lock()
 			s.ended[err.Error()]++
 			s.mu.Unlock()
-			clustertest.Pause(ctx, clustertest.Retry)
+			wakeup.Sleep(ctx, clustertest.Retry)
 		}
 	}
 }
@@ -100,7 +101,7 @@ func (s *streamer) connection(ctx context.Context) error {
 		if out, err = s.read(conn, rd); err != nil {
 			return err
 		}
-		clustertest.Pause(ctx, 10*time.Millisecond)
+		wakeup.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 

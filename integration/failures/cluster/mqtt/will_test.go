@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // The will of a clean session is published once when its node is lost, also if that node led
@@ -89,7 +90,7 @@ func TestLateWillLeavesANewerStatus(t *testing.T) {
 	watcher.WantRaw(wiretest.Packet(0x31, wiretest.Text("status/gone")+"online"))
 
 	lost.Kill()
-	for deadline := time.Now().Add(clustertest.RecoveryTimeout); discardedWills(t, c.Nodes[:2]) == 0; clustertest.Pause(t.Context(),
+	for deadline := time.Now().Add(clustertest.RecoveryTimeout); discardedWills(t, c.Nodes[:2]) == 0; wakeup.Sleep(t.Context(),
 		100*time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("no will was discarded, want that of the device that is back")

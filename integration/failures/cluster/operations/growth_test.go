@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/ledger"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // wantEven waits until a cluster is at rest, and checks that no node has more than a percentage of any kind of load.
@@ -105,7 +106,7 @@ func TestBalancingOutlastsElections(t *testing.T) {
 	for _, n := range g.Cluster.Nodes {
 		harness.Must(t, n.Pause())
 	}
-	clustertest.Pause(t.Context(), 2*time.Second) // longer than a lease
+	wakeup.Sleep(t.Context(), 2*time.Second) // longer than a lease
 	for _, n := range g.Cluster.Nodes {
 		harness.Must(t, n.Continue())
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/seeds"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Each of three nodes leads some queues, and the loss of one node, even of the catalog leader,
@@ -40,7 +41,7 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 		c, queue := clustertest.OpenAMQP(t, others[1-i], true), led[n] // through the other node
 		publishers.Go(func() {
 			var longest time.Duration
-			for ; ctx.Err() == nil; clustertest.Pause(ctx, 5*time.Millisecond) {
+			for ; ctx.Err() == nil; wakeup.Sleep(ctx, 5*time.Millisecond) {
 				begun := time.Now()
 				confirm, err := c.Channel.PublishWithDeferredConfirm("", queue, true, false,
 					amqp.Publishing{DeliveryMode: amqp.Persistent})
@@ -62,7 +63,7 @@ func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 		a.Must(err, "elect a leader")
 	}
 
-	clustertest.Pause(ctx, time.Until(leasesEnd)+time.Second) // those that the former catalog leader granted
+	wakeup.Sleep(ctx, time.Until(leasesEnd)+time.Second) // those that the former catalog leader granted
 	stop()
 	publishers.Wait()
 	harness.PublishConfirmed(

@@ -20,6 +20,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/ledger"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // broadcastTopic gets numbered messages while session slots move.
@@ -162,7 +163,7 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 	var publishing sync.WaitGroup
 	t.Cleanup(publishing.Wait)
 	publishing.Go(func() {
-		for ; ctx.Err() == nil && sent < 900; clustertest.Pause(ctx, 100*time.Millisecond) { // an offline session keeps 1,000
+		for ; ctx.Err() == nil && sent < 900; wakeup.Sleep(ctx, 100*time.Millisecond) { // an offline session keeps 1,000
 			if token := publisher.Publish(broadcastTopic, 2, false,
 				strconv.FormatInt(sent, 10)); !token.WaitTimeout(clustertest.LedgerTimeout) || token.Error() != nil {
 				t.Errorf("broadcast %d: got no PUBCOMP: %v", sent, token.Error())
@@ -181,7 +182,7 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 
 	harness.Must(t, c.RunAll(c.AddStopped(), c.AddStopped()))
 	wait.AtLeast(wait.Within(t, 3*clustertest.RecoveryTimeout), "the sessions are in three data groups", 3, func() int {
-		clustertest.Pause(ctx, time.Second)
+		wakeup.Sleep(ctx, time.Second)
 		return len(sessionGroups(first, ids))
 	})
 	harness.Must(t, c.WaitHealthy(2*clustertest.RecoveryTimeout))

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // splitState is one kind of state that must survive a split.
@@ -162,7 +163,7 @@ func (s *splitClients) pipelinedPublishes(name string) func() {
 		harness.Must(s.T, ch.Confirm(false))
 		publishers.Go(func() {
 			var confirms []*amqp.DeferredConfirmation
-			for ; ctx.Err() == nil; clustertest.Pause(ctx, 2*time.Millisecond) {
+			for ; ctx.Err() == nil; wakeup.Sleep(ctx, 2*time.Millisecond) {
 				confirm, err := ch.PublishWithDeferredConfirm("amq.topic", "to."+name, false, false,
 					amqp.Publishing{Body: fmt.Append(nil, i, sent[i])})
 				confirms = append(confirms, confirm)
@@ -465,7 +466,7 @@ func (s *splitClients) newSessions(name string) func() {
 	}
 
 	connecting.Go(func() {
-		for ; ctx.Err() == nil; clustertest.Pause(ctx, 20*time.Millisecond) {
+		for ; ctx.Err() == nil; wakeup.Sleep(ctx, 20*time.Millisecond) {
 			sent = append(sent, fmt.Sprint(name, len(sent)))
 			if err := publish(sent[len(sent)-1]); err != nil {
 				s.T.Errorf("first publish of session %d: %v", len(sent)-1, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // splitTestTime bounds the Kafka requests of a test with many splits.
@@ -116,11 +117,11 @@ func (s *splitClients) isolateDuring(name string, fault func()) {
 	}()
 
 	for !clustertest.IsClosed(answered) && strings.Count(leader.Output(), logLine) == before {
-		clustertest.Pause(s.Context, time.Millisecond)
+		wakeup.Sleep(s.Context, time.Millisecond)
 	}
 	delay := rand.N(time.Millisecond << rand.N(9))
 	s.T.Logf("fault %v after the split of %s began", delay, name)
-	clustertest.Pause(s.Context, delay)
+	wakeup.Sleep(s.Context, delay)
 	fault()
 	<-answered
 }

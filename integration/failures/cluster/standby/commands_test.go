@@ -19,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -118,7 +119,7 @@ func TestCommandsSurviveGrowthRestoreAndPromotion(t *testing.T) {
 				return
 			}
 			confirmed.Add(1)
-			clustertest.Pause(ctx, 100*time.Millisecond)
+			wakeup.Sleep(ctx, 100*time.Millisecond)
 		}
 	})
 

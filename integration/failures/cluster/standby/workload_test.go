@@ -17,7 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -78,14 +78,14 @@ func (w *workload) awaitSteps(count int64) {
 // repeat calls step with rising numbers in the background. After an error it connects to the next node.
 func (w *workload) repeat(pause time.Duration, step func(ch *amqp.Channel, number int) error) {
 	w.clients.Go(func() {
-		for attempt, number := 0, 0; kernel.Sleep(w.ctx, pace); attempt++ {
+		for attempt, number := 0, 0; wakeup.Sleep(w.ctx, pace); attempt++ {
 			_, ch, socket, err := w.Nodes[attempt%len(w.Nodes)].OpenAMQP()
 			if err != nil {
 				continue
 			}
 
 			context.AfterFunc(w.ctx, func() { _ = socket.Close() })
-			for err = ch.Confirm(false); err == nil && kernel.Sleep(w.ctx, pause); number++ {
+			for err = ch.Confirm(false); err == nil && wakeup.Sleep(w.ctx, pause); number++ {
 				err = step(ch, number)
 			}
 			_ = socket.Close()
@@ -135,12 +135,12 @@ func (w *workload) flood(ch *amqp.Channel, number int) error {
 
 // transfer writes each number to two topics in one transaction, and then commits a group's offset after it.
 func (w *workload) transfer() {
-	for attempt, number := 0, 0; kernel.Sleep(w.ctx, pace); attempt++ {
+	for attempt, number := 0, 0; wakeup.Sleep(w.ctx, pace); attempt++ {
 		c, err := w.Nodes[attempt%len(w.Nodes)].OpenKafka(kgo.TransactionalID("bank"), kgo.WithContext(w.ctx))
 		if err != nil {
 			continue
 		}
-		for ; err == nil && kernel.Sleep(w.ctx, pace); number++ {
+		for ; err == nil && wakeup.Sleep(w.ctx, pace); number++ {
 			err = w.transferOnce(c, number)
 		}
 		c.Close()

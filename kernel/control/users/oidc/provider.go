@@ -20,6 +20,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/background"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -104,10 +105,7 @@ func (p *provider) current() *published {
 func (p *provider) awaitFetch(ctx context.Context) error {
 	p.mu.Lock()
 	f := p.next
-	select {
-	case p.wanted <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(p.wanted)
 	p.mu.Unlock()
 
 	select {

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A tenant's offsets are measured again after restFactor times as long as a measurement takes, but not before
@@ -65,7 +66,7 @@ func (s *Service) Bytes(tenant string) int64 {
 	}
 	size := st.sizeOf(t)
 	size.wanted.Store(true)
-	kernel.Signal(st.sizes.due)
+	wakeup.Signal(st.sizes.due)
 	return size.bytes.Load()
 }
 

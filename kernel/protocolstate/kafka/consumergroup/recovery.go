@@ -30,6 +30,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -209,7 +210,7 @@ func (s *Service) LowerOffsets(ctx context.Context, group uint32) error {
 		if st, ok := s.stores.At(kernel.Location{Group: group}); ok {
 			return st.awaitLowering(ctx)
 		}
-		if !kernel.Sleep(ctx, leaderPoll) {
+		if !wakeup.Sleep(ctx, leaderPoll) {
 			return fmt.Errorf("wait for the leadership of data group %d: %w", group, ctx.Err())
 		}
 	}
@@ -239,7 +240,7 @@ func (st *state) finishRecovery() {
 	cfg := &st.service.cfg
 	for _, ends := range st.recovered {
 		age := max(cfg.Now().Sub(time.UnixMilli(ends.Time)), 0)
-		if !kernel.Sleep(st.ctx, cfg.Retention-age) {
+		if !wakeup.Sleep(st.ctx, cfg.Retention-age) {
 			return
 		}
 
@@ -259,7 +260,7 @@ func (st *state) lowerUntilDone() {
 
 	for {
 		err := st.lowerOffsets()
-		if err == nil || !kernel.Sleep(st.ctx, loweringRetry) {
+		if err == nil || !wakeup.Sleep(st.ctx, loweringRetry) {
 			return
 		}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // consumerGroupKeys counts the stored offsets and metadata of all tenants.
@@ -131,7 +132,7 @@ func TestDeletingAQueueThatKafkaNeverUsedReadsNoOffsets(t *testing.T) {
 		least = min(least, testing.AllocsPerRun(1, func() {
 			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "job", Durable: true})
 			brokertest.Must(t, c.DeleteTopic(brokertest.Soon(t), "job"))
-			kernel.Sleep(t.Context(), 1500*time.Millisecond) // a sweep would start within a second
+			wakeup.Sleep(t.Context(), 1500*time.Millisecond) // a sweep would start within a second
 		}))
 	}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -120,7 +121,7 @@ func (c *coordinator) put(entries []kernel.KV) error {
 	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable || kernel.CodeOf(err) == kernel.CodeTooLarge {
 		return err
 	}
-	for kernel.Sleep(ctx, retryPause) {
+	for wakeup.Sleep(ctx, retryPause) {
 		if c.leader.Put(ctx, entries) == nil {
 			return nil
 		}

@@ -10,6 +10,7 @@ import (
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 func (c *coordinator) run() {
 	ctx := c.leader.Context()
 	for err := c.load(); err != nil; err = c.load() {
-		if !kernel.Sleep(ctx, tickInterval) {
+		if !wakeup.Sleep(ctx, tickInterval) {
 			return
 		}
 		c.leader.Tasks().Report(loadTask, err)
@@ -37,7 +38,7 @@ func (c *coordinator) run() {
 	}
 
 	var expired time.Time
-	for kernel.Sleep(ctx, tickInterval) {
+	for wakeup.Sleep(ctx, tickInterval) {
 		c.tick(ctx)
 		if time.Since(expired) >= min(expiryInterval, c.s.cfg.Limits.Expiry) {
 			c.expire(ctx)

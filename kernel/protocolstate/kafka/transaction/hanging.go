@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // hangingInterval is the time between two searches for hanging transactions, which no coordinator will end.
@@ -21,7 +21,7 @@ const hangingInterval = 10 * time.Second
 // it is open in a partition and its coordinator does not know it. That happens when a restore or recovery loses the
 // latest writes of the coordinator or of the partition.
 func (s *Service) watchPartitions(l *leader.Leader) {
-	for delay := tickInterval; kernel.Sleep(l.Context(), delay); delay = hangingInterval {
+	for delay := tickInterval; wakeup.Sleep(l.Context(), delay); delay = hangingInterval {
 		s.endHanging(l)
 	}
 }

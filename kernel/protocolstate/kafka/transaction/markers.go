@@ -12,13 +12,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // writeMarkers ends a decided transaction in all its partitions, with one call per data group. It
 // returns false if the term ends first.
 func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
 	ctx := c.leader.Context()
-	for c.tryMarkers(k, r) && kernel.Sleep(ctx, viewPoll) {
+	for c.tryMarkers(k, r) && wakeup.Sleep(ctx, viewPoll) {
 	}
 	return ctx.Err() == nil
 }
@@ -32,7 +33,7 @@ func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 	ctx := c.leader.Context()
 	state := c.s.cfg.View.State()
 	for slices.ContainsFunc(r.Partitions, func(p *pb.Partition) bool { return p.Revision > state.Revision() }) {
-		if !kernel.Sleep(ctx, viewPoll) { // an unknown topic may be a new one
+		if !wakeup.Sleep(ctx, viewPoll) { // an unknown topic may be a new one
 			return false
 		}
 		state = c.s.cfg.View.State()
@@ -77,7 +78,7 @@ func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 // deliverMarkers repeats a call until it succeeds, a partition has moved or the term ends.
 func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagrouppb.WriteMarkersRequest) error {
 	ctx := c.leader.Context()
-	retry := kernel.Backoff{Min: retryPause, Max: markerWait}
+	retry := wakeup.Backoff{Min: retryPause, Max: markerWait}
 	for {
 		_, err := c.s.cfg.Groups.Ops(loc).WriteMarkers(ctx, req)
 		if err == nil || errors.Is(err, rpc.ErrMoved) || !retry.Wait(ctx) {

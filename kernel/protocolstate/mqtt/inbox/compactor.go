@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -33,7 +34,7 @@ func (c *compactor) run() {
 	coverage := c.inboxes.coverageOf(c.tenant)
 	limiter := &limiter{inboxSet: c.inboxSet}
 	var next time.Time // of a compaction
-	for kernel.Sleep(c.ctx, compactInterval) {
+	for wakeup.Sleep(c.ctx, compactInterval) {
 		c.returnToPassed()
 		err := limiter.run()
 		if err == nil && !time.Now().Before(next) {

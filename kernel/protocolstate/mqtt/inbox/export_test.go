@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // Reload discards the memory of a topic's inbox set without storing it, as a crash of the leader does.
@@ -12,7 +13,7 @@ func (ib *Inboxes) Reload(topic kernel.TopicID) { ib.inboxSet(topic).fail(errTim
 // Sweep starts a sweep of each inbox set.
 func (ib *Inboxes) Sweep() {
 	for _, set := range ib.allSets() {
-		kernel.Signal(set.sweepNow)
+		wakeup.Signal(set.sweepNow)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -64,7 +65,7 @@ func newInboxes(s *Service, l *leader.Leader) *Inboxes {
 func (ib *Inboxes) awaitFormerLease(ctx context.Context) error {
 	left := ib.service.cfg.MaxLease() - time.Since(ib.elected)
 	isOnlyVoter := ib.leader.Store().Raft().Lease() == raftgroup.Forever
-	if left <= 0 || isOnlyVoter || kernel.Sleep(ctx, left) {
+	if left <= 0 || isOnlyVoter || wakeup.Sleep(ctx, left) {
 		return nil
 	}
 	return errTimedOut
@@ -83,7 +84,7 @@ func (ib *Inboxes) start() {
 		if err == nil {
 			break
 		}
-		if !kernel.Sleep(ctx, retryPause) {
+		if !wakeup.Sleep(ctx, retryPause) {
 			return
 		}
 	}
@@ -112,7 +113,7 @@ func (ib *Inboxes) storedTopics() (topics []kernel.TopicID, _ error) {
 func (ib *Inboxes) deleteState(id kernel.TopicID) {
 	ctx := ib.leader.Context()
 	for ib.leader.DeleteKeys(ctx, keysOf(id), nil) != nil {
-		if !kernel.Sleep(ctx, retryPause) {
+		if !wakeup.Sleep(ctx, retryPause) {
 			return
 		}
 	}
@@ -156,14 +157,14 @@ var (
 func (ib *Inboxes) serve(set *inboxSet) {
 	l := ib.leader
 	err := set.run()
-	if !errors.Is(err, errDropped) && kernel.Sleep(l.Context(), retryPause) {
+	if !errors.Is(err, errDropped) && wakeup.Sleep(l.Context(), retryPause) {
 		l.TenantTasks(set.tenant).Report(stateTask, err)
 		ib.service.warnings.Warn().Err(err).Str("vhost", set.tenant).
 			Msg("failed to read or write the state of MQTT sessions; loading it again")
 	}
 
 	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that set has proposed
-		if !kernel.Sleep(l.Context(), retryPause) {
+		if !wakeup.Sleep(l.Context(), retryPause) {
 			return
 		}
 	}

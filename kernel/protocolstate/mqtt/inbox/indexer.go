@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -57,7 +58,7 @@ func (ix *indexer) run(offset int64) {
 
 		switch {
 		case err != nil:
-			kernel.Sleep(ix.ctx, retryPause)
+			wakeup.Sleep(ix.ctx, retryPause)
 		case idle:
 			unwatch := ix.partition.Watch(cursor.Offset(), appended)
 			_ = ix.await(ix.ctx, appended) // the loop checks ctx
@@ -157,8 +158,8 @@ func (ix *indexer) notify(f *filter, offset int64) {
 // waits while they hold maxUnstored.
 func (ix *indexer) awaitSweeper() {
 	for ix.unstored() >= maxUnstored/2 {
-		kernel.Signal(ix.sweepNow)
-		if ix.unstored() < maxUnstored || !kernel.Sleep(ix.ctx, 10*time.Millisecond) {
+		wakeup.Signal(ix.sweepNow)
+		if ix.unstored() < maxUnstored || !wakeup.Sleep(ix.ctx, 10*time.Millisecond) {
 			return
 		}
 	}

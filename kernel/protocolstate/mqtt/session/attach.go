@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -107,9 +108,7 @@ func (r *record) throttleTakeover() (time.Duration, error) {
 
 // disconnect waits for delay, tells a holder to detach, and waits briefly for it to do so. It fails only if ctx ends.
 func (m *manager) disconnect(ctx context.Context, holder *sessionpb.Attachment, delay time.Duration) error {
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
+	if !wakeup.Sleep(ctx, delay) {
 		return ctx.Err()
 	}
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // maxSleep limits the wait for due work, because the wall clock may be set forward meanwhile.
@@ -83,7 +84,7 @@ func (x *dueIndex) rewind(p position) {
 	defer x.mu.Unlock()
 	if p.at < x.next.at || (p.at == x.next.at && bytes.Compare(p.name, x.next.name) < 0) {
 		x.next = p
-		signal(x.wake)
+		wakeup.Signal(x.wake)
 	}
 }
 

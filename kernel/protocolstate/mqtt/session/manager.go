@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -120,7 +121,7 @@ func (m *manager) retry(fn func() error) bool {
 		if err == nil {
 			return true
 		}
-		if !kernel.Sleep(m.ctx, retryPause) {
+		if !wakeup.Sleep(m.ctx, retryPause) {
 			return false
 		}
 		m.leader.Tasks().Report(readTask, err)
@@ -129,7 +130,7 @@ func (m *manager) retry(fn func() error) bool {
 }
 
 func (m *manager) every(interval time.Duration, fn func()) {
-	for kernel.Sleep(m.ctx, max(interval, time.Millisecond)) {
+	for wakeup.Sleep(m.ctx, max(interval, time.Millisecond)) {
 		fn()
 	}
 }
@@ -232,7 +233,7 @@ func (r *record) unlock() {
 	m.unpin(r.name, e)
 	// The sweeper skips a locked session, so it is told after the lock is free.
 	if unsettled {
-		signal(m.sweeper.unsettled)
+		wakeup.Signal(m.sweeper.unsettled)
 	} else if !r.failed {
 		m.sweeper.schedule(r.indexed)
 	}
@@ -245,13 +246,5 @@ func closed(ch <-chan struct{}) bool {
 		return true
 	default:
 		return false
-	}
-}
-
-// signal wakes the receiver of a channel of capacity 1.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // A private subscription is routed by its scope, the part of its filter that the user may read; see
@@ -180,7 +181,7 @@ func (w *widener) work() {
 
 		s.service.limitLog.Warn().Err(err).Str("client", s.clientID).
 			Msg("failed to apply a wider MQTT rule to a session; it misses the newly allowed topics until a retry succeeds")
-		if kernel.Sleep(s.service.ctx, time.Second) {
+		if wakeup.Sleep(s.service.ctx, time.Second) {
 			w.add(s)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // leavingKeys selects the keys of the sessions that leave in a split.
@@ -54,7 +55,7 @@ func callManager[Req, Res any](
 	method func(sessionpb.ManagerClient, context.Context, Req, ...grpc.CallOption) (Res, error),
 	req Req,
 ) (Res, error) {
-	retry := kernel.Backoff{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
+	retry := wakeup.Backoff{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 	for begin := time.Now(); ; {
 		res, err := method(s.service.managerAt(s.location()), ctx, req)
 		moved := errors.Is(err, rpc.ErrMoved) && time.Since(begin) < rpc.Timeout

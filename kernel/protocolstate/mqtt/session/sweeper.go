@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -49,7 +49,7 @@ func newSweeper(m *manager) *sweeper {
 }
 
 func (s *sweeper) start() {
-	signal(s.ended)
+	wakeup.Signal(s.ended)
 	go s.follow(s.wills)
 	go s.follow(s.expiries)
 	go s.serve(s.unsettled, s.m.ready, s.settle)
@@ -71,13 +71,13 @@ func (s *sweeper) schedule(d due) {
 // watch is a metacache.Watcher.
 func (s *sweeper) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if changes == nil {
-		signal(s.ended)
-		signal(s.outdated)
+		wakeup.Signal(s.ended)
+		wakeup.Signal(s.outdated)
 	}
 	for _, op := range changes {
 		switch op := op.(type) {
 		case catalog.EndProcess, catalog.RegisterProcess:
-			signal(s.ended)
+			wakeup.Signal(s.ended)
 		case catalog.DropUser:
 			s.dropped(subject{user: op.Name})
 		case catalog.PutRevocation:
@@ -91,7 +91,7 @@ func (s *sweeper) watch(_, _ *catalog.State, changes []catalog.Op) {
 // dropped requests a scan if a deleted tenant or user may have sessions here.
 func (s *sweeper) dropped(of subject) {
 	if !closed(s.m.counted) || s.m.usage(of).records > 0 {
-		signal(s.outdated)
+		wakeup.Signal(s.outdated)
 	}
 }
 
@@ -129,7 +129,7 @@ func (s *sweeper) serve(requests, start <-chan struct{}, work func(*visitor) err
 // settle tries again to store the sessions whose last commit failed.
 func (s *sweeper) settle(v *visitor) error {
 	m := s.m
-	if !kernel.Sleep(m.ctx, retryPause) {
+	if !wakeup.Sleep(m.ctx, retryPause) {
 		return nil
 	}
 	m.mu.Lock()
@@ -216,7 +216,7 @@ func (v *visitor) visit(names []name, skipLocked bool) {
 	case <-done:
 	case <-time.After(batchWait):
 	}
-	kernel.Sleep(m.ctx, min(m.cfg.Now().Sub(began), batchWait)*time.Duration(len(names))/sweepBatch)
+	wakeup.Sleep(m.ctx, min(m.cfg.Now().Sub(began), batchWait)*time.Duration(len(names))/sweepBatch)
 }
 
 // visit does a session's due work. Work that fails is scheduled again.

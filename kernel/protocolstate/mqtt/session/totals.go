@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // counts describes a set of sessions.
@@ -163,7 +164,7 @@ func (m *manager) countStored() error {
 		}
 
 		if r.outdated() {
-			signal(m.sweeper.outdated)
+			wakeup.Signal(m.sweeper.outdated)
 		}
 		s := r.share()
 

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // leaderFetchRate and pullIdle are the fetch rates of a leader and of a follower, in bytes per second. Neither limit
@@ -106,10 +107,7 @@ func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metric
 
 // Notify signals Wake without blocking.
 func (f *Fetcher) Notify() {
-	select {
-	case f.Wake <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(f.Wake)
 }
 
 // Step tries to restore all missing and damaged segments. After an error the caller retries later. Step returns no error

@@ -1,9 +1,20 @@
-package kernel
+// Package wakeup resumes goroutines: on a signal, after a pause, or after pauses that grow. It imports only the standard
+// library, and every layer may import it.
+package wakeup
 
 import (
 	"context"
 	"time"
 )
+
+// Signal wakes the goroutine that receives from ch, which must have capacity 1. It never blocks: if a signal is already
+// pending, the receiver wakes only once.
+func Signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
 
 // Sleep waits for d. It reports false if ctx has ended, and then returns early.
 func Sleep(ctx context.Context, d time.Duration) bool {
@@ -35,15 +46,3 @@ func (b *Backoff) Wait(ctx context.Context) bool { return Sleep(ctx, b.Next()) }
 
 // Reset makes Min the next pause.
 func (b *Backoff) Reset() { b.last = 0 }
-
-// DutyCycle spaces the runs of periodic work by their duration, to limit the share of a CPU that the work takes.
-// The zero value is ready to use. It is not safe for concurrent use.
-type DutyCycle struct{ last time.Duration }
-
-// Pause returns the pause after a run: ratio times the duration of the shorter of the last two runs. One long run
-// may only mean that the process was suspended, which must not postpone the work for many times as long.
-func (d *DutyCycle) Pause(took time.Duration, ratio int) time.Duration {
-	shorter := min(took, d.last)
-	d.last = took
-	return time.Duration(ratio) * shorter
-}

@@ -1,4 +1,4 @@
-package kernel
+package wakeup
 
 import (
 	"context"
@@ -27,11 +27,12 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestDutyCycleIgnoresOneLongRun(t *testing.T) {
-	var cycle DutyCycle
-	for i, run := range []struct{ took, want time.Duration }{{900, 0}, {1, 10}, {900, 10}, {2, 20}, {50, 20}, {60, 500}} {
-		if got := cycle.Pause(run.took, 10); got != run.want {
-			t.Errorf("pause after run %d: got %v, want %v", i, got, run.want)
-		}
+func TestSignalsCoalesceWithoutBlocking(t *testing.T) {
+	ch := make(chan struct{}, 1)
+	if allocations := testing.AllocsPerRun(10, func() { Signal(ch) }); allocations != 0 {
+		t.Errorf("allocations of a signal = %v, want 0", allocations)
+	}
+	if len(ch) != 1 {
+		t.Errorf("pending signals = %d, want 1", len(ch))
 	}
 }
