@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -204,8 +206,8 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	e.size = encodeAppend(&e.msg, a)
 	if e.size > maxAppendBytes {
-		return kernel.NewError(kernel.CodeTooLarge, "the message is larger than the %d MiB that can be sent to another node",
-			maxAppendBytes>>20)
+		return kernel.NewError(kernel.CodeTooLarge, "the message is larger than the %s that can be sent to another node",
+			humanize.IBytes(maxAppendBytes))
 	}
 	return g.enqueue(e)
 }

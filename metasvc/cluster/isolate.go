@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
@@ -113,8 +115,8 @@ func (mgr *Manager) readyToSplit(group uint32) (bool, error) {
 		}
 		if id := p.Cramped(g); id != "" {
 			return false, kernel.NewError(kernel.CodePrecondition,
-				"node %s has no room to split data group %d, which takes up to %d MiB for a while",
-				v.name(id), group, g.Peak()>>20)
+				"node %s has no room to split data group %d, which takes up to %s for a while",
+				v.name(id), group, humanize.IBytes(uint64(g.Peak())))
 		}
 		return g.Settled(), nil
 	}

@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -45,7 +47,7 @@ func (c *httpCaller) withDefinitions(vhost string, fn func(*definitions.File) er
 	}
 	if len(raw) > maxYAML && !definitions.IsJSON(textfile.Decode(raw)) {
 		return rest.BadRequest(fmt.Sprintf(
-			"a body that is not JSON is limited to %d bytes; the command line converts a larger YAML file", maxYAML))
+			"a body that is not JSON is limited to %s; the command line converts a larger YAML file", humanize.IBytes(maxYAML)))
 	}
 
 	if raw, err = definitions.ToJSON(raw); err != nil {

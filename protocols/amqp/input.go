@@ -3,6 +3,8 @@ package amqp
 import (
 	"errors"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
@@ -30,10 +32,10 @@ func (c *conn) limitInput() {
 func (c *conn) inputException(err error) error {
 	switch {
 	case errors.Is(err, flow.ErrAcksBlocked):
-		return exceptionf(wire.ResourceError, "the node is low on %s and %v (limit %d bytes, amqp.blocked_buffer)",
-			c.gate.Alarms().Resources(), err, c.gate.Limit)
+		return exceptionf(wire.ResourceError, "the node is low on %s and %v (limit %s, amqp.blocked_buffer)",
+			c.gate.Alarms().Resources(), err, humanize.IBytes(uint64(c.gate.Limit)))
 	case errors.Is(err, flow.ErrIncompleteLimit):
-		return exceptionf(wire.ResourceError, "%v of %d bytes", err, c.bodies.Limit)
+		return exceptionf(wire.ResourceError, "%v of %s", err, humanize.IBytes(uint64(c.bodies.Limit)))
 	}
 	return err
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
@@ -44,7 +46,7 @@ func (c *conn) resumeState() []byte {
 
 	state, complete := r.encode(maxResumeState)
 	if !complete {
-		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %d bytes)", maxResumeState),
+		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %s)", humanize.IBytes(maxResumeState)),
 			"the excess queued messages are resent with new packet IDs, and other excess messages are not resent")
 	}
 	return state

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"golang.org/x/term"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -45,8 +46,9 @@ func NewProgress(action string, amount func(done, total int64) string) *Progress
 	}
 }
 
-func Mebibytes(done, total int64) string {
-	return fmt.Sprintf("%.1f of %.1f MiB", float64(done)/(1<<20), float64(total)/(1<<20))
+// Sizes formats a progress that is counted in bytes.
+func Sizes(done, total int64) string {
+	return humanize.IBytes(uint64(done)) + " of " + humanize.IBytes(uint64(total))
 }
 
 func ObjectCount(done, total int64) string { return fmt.Sprintf("%d of %d objects", done, total) }

@@ -16,7 +16,7 @@ func TestBackupCommand(t *testing.T) {
 	} {
 		got, out, err := run(t, 200, made, "", append([]string{"backup"}, tt.args...)...)
 		if err != nil || len(got) != 1 || got[0].method != "POST" || got[0].path != "/api/backup" || got[0].body != tt.body ||
-			out != "node 1: 3 files, 9 bytes (4 hard-linked) in /b, 1.5 s\n" {
+			out != "node 1: 3 files, 9 B (4 B hard-linked) in /b, 1.5 s\n" {
 			t.Errorf(
 				"backup %v: got requests %+v, output %q, error %v; want one POST /api/backup with body %s and a summary line",
 				tt.args, got, out, err, tt.body)

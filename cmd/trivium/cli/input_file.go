@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"github.com/dustin/go-humanize"
 )
 
 // readFileUpTo returns the content of a file of at most limit bytes. It refuses a larger regular file without reading it.
@@ -34,5 +36,5 @@ func readUpTo(in io.Reader, name string, limit int64) ([]byte, error) {
 }
 
 func errTooLarge(name string, limit int64) error {
-	return fmt.Errorf("%s is larger than the limit of %d MiB", name, limit>>20)
+	return fmt.Errorf("%s is larger than the limit of %s", name, humanize.IBytes(uint64(limit)))
 }

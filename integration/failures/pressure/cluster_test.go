@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -92,9 +93,10 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 
 	wait.For(t, "all nodes report the disk alarm", notified)
 	full := fill(t, low.Dir, 0)
-	wait.Contains(t, "the health check reports the current free space", `"0 MiB of disk space free`, func() string {
+	belowOneMiB := regexp.MustCompile(`"[\d.]+ (B|KiB) of disk space free`)
+	wait.For(t, "the health check reports the current free space", func() bool {
 		_, body := low.API().Call(t, http.MethodGet, local, nil)
-		return body
+		return belowOneMiB.MatchString(body)
 	})
 
 	full()

@@ -155,7 +155,7 @@ func TestStatusBlamesOnlyALargeBacklogOnASharedDisk(t *testing.T) {
 
 		s.fill(t, 60*mib)
 
-		own, _ := strconv.Atoi(s.awaitProblem(t, "alarm", `Trivium uses (\d+) MiB of the volume's 20\d\d\d MiB`)[1])
+		own, _ := strconv.Atoi(s.awaitProblem(t, "alarm", `Trivium uses (\d+) MiB of the volume's 20 GiB`)[1])
 		if own < 240 || own > 800 {
 			t.Errorf("Trivium's part of the volume: got %d MiB, want 240 to 800", own)
 		}

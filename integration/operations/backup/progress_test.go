@@ -27,7 +27,7 @@ func TestProgress(t *testing.T) {
 	// harness.Command would leave the progress out. The 3 MiB are the message and a log file of 1 MiB.
 	command := exec.CommandContext(t.Context(), harness.Binary(t), "backup", "--url", "http://"+b.HTTP, "--to", dir, "--rate", "4MiB")
 	out, err := command.CombinedOutput()
-	if err != nil || !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ of 3\.0 MiB\)$`).Match(out) {
+	if err != nil || !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ (B|KiB|MiB) of 3\.0 MiB\)$`).Match(out) {
 		t.Errorf("backup: got %q and the error %v, want a progress line", out, err)
 	}
 

@@ -100,7 +100,7 @@ func TestAlarm(t *testing.T) {
 
 	await(t, b.API(), "alarm", "error", "disk.low")
 	if p := await(t, b.API().As("app", "secret"), "alarm", "error", "disk alarm"); p.Node != "" ||
-		strings.Contains(p.Message, "MiB") {
+		strings.Contains(p.Message, "iB") {
 		t.Errorf("without the monitoring tag: got %+v, want no details", p)
 	}
 	wantStatus(t, b.Addresses, 1, "disk alarm")

@@ -38,7 +38,7 @@ func TestExplicitDiskThresholdIsUsed(t *testing.T) {
 	if warning := regexp.MustCompile(`WRN.*disk.low exceeds a quarter of the volume`); !warning.MatchString(b.Output()) {
 		t.Errorf("the log of the start: got no line that matches %s", warning)
 	}
-	harness.ExpectOutput(t, 1, []string{"status", "--url", "http://" + b.HTTP}, "publishing requires 1024000000 MiB (disk.low)")
+	harness.ExpectOutput(t, 1, []string{"status", "--url", "http://" + b.HTTP}, "publishing requires 977 TiB (disk.low)")
 }
 
 func TestSettingWithoutEffectIsNamedByTheCheckAndAtTheStart(t *testing.T) {

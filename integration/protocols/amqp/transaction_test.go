@@ -141,7 +141,7 @@ func TestTxDurabilityAndLimit(t *testing.T) {
 	for range 2 {
 		send(t, tx, "", "out", string(make([]byte, 400<<10)))
 	}
-	wantException(t, "large transaction", harness.Receive(t, closed), 406, "its quota is 1024 KiB (vhost limit max-memory)")
+	wantException(t, "large transaction", harness.Receive(t, closed), 406, "its quota is 1.0 MiB (vhost limit max-memory)")
 
 	tx = txChannel(t, c)
 	send(t, tx, "", "in", "a")

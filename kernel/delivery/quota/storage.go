@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
@@ -82,8 +84,8 @@ func newStorage(p *storagePoller, tenant string, limit int64) *Storage {
 		tenant:   tenant,
 		limit:    limit,
 		refusal: kernel.Errorf(kernel.CodeLimit, fullObject, kernel.QuotaStoredBytes,
-			"vhost '%s' is full: it has reached its quota '%s' of %d bytes; consume or delete messages",
-			tenant, kernel.QuotaStoredBytes, limit),
+			"vhost '%s' is full: it has reached its quota '%s' of %s; consume or delete messages",
+			tenant, kernel.QuotaStoredBytes, humanize.IBytes(uint64(limit))),
 	}
 }
 

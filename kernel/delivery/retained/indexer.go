@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/storage/wakeup"
@@ -199,7 +201,8 @@ func (ix *indexer) checkLimits(puts []kernel.KV) error {
 		}
 		if more := int64(len(name) + len(message) - old); more > 0 && x.Bytes()+more > limits.Bytes {
 			return kernel.Errorf(kernel.CodeLimit, "topic", name,
-				"retained messages in the tenant are too large (limit %d bytes, mqtt.max_retained_bytes)", limits.Bytes)
+				"retained messages in the tenant are too large (limit %s, mqtt.max_retained_bytes)",
+				humanize.IBytes(uint64(limits.Bytes)))
 		}
 	}
 	return nil

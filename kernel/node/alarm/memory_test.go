@@ -72,7 +72,7 @@ func TestAlarmsShort(t *testing.T) {
 func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
 	monitor := NewMonitor(zerolog.Nop())
 	monitor.SetDisk(true, true, 100<<20, 200<<20)
-	for free, want := range map[int64]string{0: "0 MiB of", 200 << 20: "200 MiB of disk space free, publishing resumes"} {
+	for free, want := range map[int64]string{0: "0 B of", 200 << 20: "200 MiB of disk space free, publishing resumes"} {
 		if got := monitor.diskReason(free, 200<<20); !strings.HasPrefix(got, want) {
 			t.Error(got)
 		}

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"path"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/statefile"
@@ -87,7 +89,7 @@ func (d directory) checkRoomToSave() error {
 		return err
 	}
 	if need := size + datadir.LogUnit(d.fs, d.path); free < need {
-		return fmt.Errorf("that needs %d MiB of disk space, and %d MiB are free", need>>20, free>>20)
+		return fmt.Errorf("that needs %s of disk space, and %s are free", humanize.IBytes(uint64(need)), humanize.IBytes(uint64(free)))
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
@@ -362,7 +364,7 @@ func (f *follower) lacks(cut *cluster.Cut) string {
 		missing += r.Store.MissingBytes()
 	}
 	if !complete {
-		return fmt.Sprintf("it has yet to fetch %d MiB of segments", missing>>20)
+		return fmt.Sprintf("it has yet to fetch %s of segments", humanize.IBytes(uint64(missing)))
 	}
 	return ""
 }

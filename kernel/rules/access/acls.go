@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
@@ -53,7 +55,7 @@ func CheckACLs(sets ...kernel.ACLs) error {
 	}
 	if count > MaxACLs || bytes > MaxACLBytes {
 		return kernel.NewError(kernel.CodeInvalid,
-			"a user or role has at most %d ACLs, with names of %d bytes in total; use prefixes", MaxACLs, MaxACLBytes)
+			"a user or role has at most %d ACLs, with names of %s in total; use prefixes", MaxACLs, humanize.IBytes(MaxACLBytes))
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unsafe"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -74,8 +76,8 @@ func CheckMQTTRules(rules []kernel.MQTTRule) error {
 		bytes += MQTTRuleBytes(&rules[i])
 	}
 	if filters > MaxMQTTFilters || bytes > MaxMQTTBytes {
-		return kernel.NewError(kernel.CodeInvalid, "the MQTT rules of a user or role have at most %d filters and %d bytes",
-			MaxMQTTFilters, MaxMQTTBytes)
+		return kernel.NewError(kernel.CodeInvalid, "the MQTT rules of a user or role have at most %d filters and %s",
+			MaxMQTTFilters, humanize.IBytes(MaxMQTTBytes))
 	}
 	return nil
 }

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -157,7 +159,7 @@ func (a *Account) Refuse(k Kind, n int64) error {
 	u := a.Usage()
 	cause, reason := kernel.CauseNodeMemory, "the node has no more for it"
 	if n > a.quotaRoom(k) {
-		cause, reason = kernel.CauseMemoryQuota, "its quota is "+formatBytes(u.Quota)
+		cause, reason = kernel.CauseMemoryQuota, "its quota is "+humanize.IBytes(uint64(max(u.Quota, 0)))
 	}
 	return &kernel.Error{
 		Code:   kernel.CodeLimit,
@@ -202,12 +204,5 @@ func (u Usage) String() string {
 		}
 	}
 	return fmt.Sprintf("vhost '%.64s' holds %s, of which %s for %s",
-		u.Tenant, formatBytes(u.Total), formatBytes(u.ByKind[most]), most)
-}
-
-func formatBytes(n int64) string {
-	if n < 10<<20 {
-		return fmt.Sprintf("%d KiB", n>>10)
-	}
-	return fmt.Sprintf("%d MiB", n>>20)
+		u.Tenant, humanize.IBytes(uint64(max(u.Total, 0))), humanize.IBytes(uint64(max(u.ByKind[most], 0))), most)
 }

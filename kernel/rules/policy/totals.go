@@ -1,6 +1,8 @@
 package policy
 
 import (
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 )
@@ -36,7 +38,7 @@ func (t *Totals) Put(p *kernel.Policy) error {
 	size, _ := pattern.Check(p.Pattern) // an invalid pattern is never compiled
 	if t.bytes-old+size > maxPatternBytes {
 		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name,
-			"the compiled patterns of the tenant's policies would exceed %d MiB", maxPatternBytes>>20)
+			"the compiled patterns of the tenant's policies would exceed %s", humanize.IBytes(maxPatternBytes))
 	}
 
 	if t.sizes == nil {

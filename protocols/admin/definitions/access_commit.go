@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
@@ -101,9 +103,9 @@ func (c *Changes) planAccess(after *access.Directory) {
 
 	if first.bytes > maxAccessBytes {
 		reason := fmt.Sprintf(
-			"%d changes of roles, existing users and their rights need one commit of %d KiB (limit %d KiB); "+
+			"%d changes of roles, existing users and their rights need one commit of %s (limit %s); "+
 				"change or prune fewer users at a time, give them a shared role, or use `trivium definitions import`",
-			len(first.entries), first.bytes>>10, maxAccessBytes>>10)
+			len(first.entries), humanize.IBytes(uint64(first.bytes)), humanize.IBytes(maxAccessBytes))
 		c.file.report(true, Problem{Kind: "plan", Name: "access", Reason: reason})
 	}
 }

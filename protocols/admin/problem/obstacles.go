@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -146,6 +148,6 @@ func describeKeptHistory(kept *statuspb.KeptHistory) string {
 	case kept.GetUploaded():
 		cause = "They are in the object store, where retention stops at such a message."
 	}
-	return fmt.Sprintf("The message at offset %d of partition %d is not acknowledged, and keeps about %d MiB of acknowledged messages. %s",
-		kept.GetOffset(), kept.GetPartition(), max(kept.GetBytes()>>20, 1), cause)
+	return fmt.Sprintf("The message at offset %d of partition %d is not acknowledged, and keeps about %s of acknowledged messages. %s",
+		kept.GetOffset(), kept.GetPartition(), humanize.IBytes(uint64(kept.GetBytes())), cause)
 }

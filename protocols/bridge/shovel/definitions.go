@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -188,7 +190,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	encoded, err := json.Marshal(&spec)
 	if err != nil || (len(encoded) > maxSpecBytes && spec.Replay == nil) { // the partition limit bounds a replay
 		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name,
-			"the definition must be valid JSON of at most %d bytes", maxSpecBytes)
+			"the definition must be valid JSON of at most %s", humanize.IBytes(maxSpecBytes))
 	}
 	if s.cfg.Remote == nil {
 		return false, kernel.Errorf(kernel.CodeNotImplemented, kindShovel, spec.Name, "this broker has no shovels")

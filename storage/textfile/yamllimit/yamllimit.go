@@ -5,6 +5,7 @@ package yamllimit
 import (
 	"fmt"
 
+	"github.com/dustin/go-humanize"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -40,7 +41,7 @@ func (e *expansion) measure(node *yaml.Node) (int, error) {
 
 		e.aliasBytes += size
 		if e.aliasBytes > maxAliasBytes {
-			return 0, fmt.Errorf("line %d: the aliases stand for more than %d bytes", node.Line, maxAliasBytes)
+			return 0, fmt.Errorf("line %d: the aliases stand for more than %s", node.Line, humanize.IBytes(maxAliasBytes))
 		}
 		return size, nil
 	}

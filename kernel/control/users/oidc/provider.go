@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -248,7 +249,7 @@ func (p *provider) get(ctx context.Context, address string) ([]byte, error) {
 	}
 	text, err := io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxResponse))
 	if err != nil {
-		return nil, fmt.Errorf("GET %s: read up to %d bytes: %w", address, maxResponse, err)
+		return nil, fmt.Errorf("GET %s: read up to %s: %w", address, humanize.IBytes(maxResponse), err)
 	}
 	return text, nil
 }

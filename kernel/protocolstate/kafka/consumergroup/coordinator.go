@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -143,7 +145,7 @@ func (s *Service) Metadata(by Epoch, group string) ([]byte, error) {
 // them. Errors: CodeTooLarge, CodePressure (disk full; the stored value is unchanged).
 func (s *Service) PutMetadata(ctx context.Context, by Epoch, group string, value []byte) error {
 	if len(value) > maxGroupMetadata {
-		return kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "consumer group metadata exceeds %d bytes", maxGroupMetadata)
+		return kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "consumer group metadata exceeds %s", humanize.IBytes(maxGroupMetadata))
 	}
 
 	e, err := s.forGroup(by, group)

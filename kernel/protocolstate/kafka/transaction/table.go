@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -183,8 +184,8 @@ func (t *table) stage(e *entry, next *pb.Record) error {
 	case next.State != pb.State_ONGOING:
 		return refusal
 	case proto.Size(next) > maxRecordBytes:
-		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %d MiB",
-			maxRecordBytes>>20)
+		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %s",
+			humanize.IBytes(maxRecordBytes))
 	case refusal != nil && e.record.GetState() != pb.State_ONGOING:
 		// No transaction is open, so the producer could not abort it. It has to repeat the request.
 		return kernel.Errorf(kernel.CodePressure, Kind, e.key.id, "%v", refusal)

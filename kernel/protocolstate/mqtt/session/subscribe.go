@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
@@ -333,7 +335,8 @@ func (s *Session) checkLimits(sub *subscription, count, bytes int) error {
 			"too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
 	case bytes > l.SubscriptionBytes:
 		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID,
-			"the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
+			"the session's filters are too long in total (limit %s, mqtt.max_subscription_bytes)",
+			humanize.IBytes(uint64(l.SubscriptionBytes)))
 	case mayCreate(sub.Filter) && strings.Count(topic, "/") >= l.FilterLevels:
 		return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many levels (limit %d, mqtt.max_filter_levels)",
 			l.FilterLevels)

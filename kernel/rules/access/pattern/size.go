@@ -6,6 +6,8 @@ import (
 	"regexp/syntax"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
 )
 
 // MaxSize is the largest Size of a pattern. It allows about 8,000 characters once counted
@@ -13,8 +15,8 @@ import (
 const MaxSize = 512 << 10
 
 // ErrTooLarge is the error for an expression whose compiled form would exceed MaxSize.
-var ErrTooLarge = fmt.Errorf("the compiled expression would exceed %d KiB; use lower repetition counts or fewer Unicode classes",
-	MaxSize>>10)
+var ErrTooLarge = fmt.Errorf("the compiled expression would exceed %s; use lower repetition counts or fewer Unicode classes",
+	humanize.IBytes(MaxSize))
 
 // Estimates of memory, in bytes.
 const (
