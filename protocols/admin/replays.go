@@ -36,7 +36,8 @@ func replayMessages(c *caller, req *api.ReplayRequest) (*api.Replay, error) {
 	spec := c.newMove("replay", req.ObjectPath, api.MessageSelection{Filter: filter})
 	spec.Source = shovel.Endpoint{Protocol: shovel.Kafka, Tenant: req.VHost, Topic: source.Name, Predeclared: true}
 	spec.Target = c.replayTarget(cmp.Or(body.VHost, req.VHost), body)
-	if spec.Replay, err = c.s.bridges.Shovels.PlanReplay(c.ctx, source, filter); err != nil {
+	spec.Replay, err = c.s.bridges.Shovels.PlanReplay(c.ctx, source, filter)
+	if err != nil {
 		return nil, err
 	}
 	if req.Unsettled {
@@ -48,10 +49,12 @@ func replayMessages(c *caller, req *api.ReplayRequest) (*api.Replay, error) {
 		return nil, err
 	}
 	result := &api.Replay{VHost: req.VHost}
-	if result.Readers, err = c.checkReplayTarget(&spec.Target); err != nil {
+	result.Readers, err = c.checkReplayTarget(&spec.Target)
+	if err != nil {
 		return nil, err
 	}
-	if result.Oldest, err = c.oldestAfter(filter.Since, source); err != nil {
+	result.Oldest, err = c.oldestAfter(filter.Since, source)
+	if err != nil {
 		return nil, err
 	}
 
