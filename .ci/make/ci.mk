@@ -3,7 +3,7 @@
 # test-ci leaves the rest of test-full to a job of its own, because all of it would take too long for .ci/run.
 # race-short runs the unit tests of RACE_PACKAGES, so test-ci does not run them again.
 CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)) $(RACE_PACKAGES),$(shell $(GO) list ./...))
-# These cluster tests have found faults, or cover a failover, a split or growth from end to end.
+# These cluster tests cover races between nodes, or a failover, a split or growth from end to end.
 CI_CLUSTER_TESTS := PromotedStandbyHasEveryKindOfState InterruptedPromotionLeavesTheClusterServing LedgerOverPausesAndACrash AddedNodesTakeOverLoad SplitKeepsTheStateOfClients AMQPSurvivesFailover MQTTSurvivesFailover \
 	QoS2RepeatedBeforeItsAnswer QoS2RepeatedBeforeItsRelease SettledBeforeAPlannedChange \
 	InputPrecedesWillAndTakeover PublishAcrossDataGroups PublishDoesNotRecreateQueueDeletedOnAnotherNode \

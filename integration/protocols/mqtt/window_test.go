@@ -13,8 +13,8 @@ import (
 // mosquittoWindow is the default of Mosquitto's max_inflight_messages, and the Receive Maximum of its clients.
 const mosquittoWindow = 20
 
-// This is what `mosquitto_sub -q 1 -t 'home/#'` does beside a busy fleet. The node once read the queued MQTT 3 packet as one
-// of MQTT 5, took the first byte of the payload for a length, and crashed.
+// This is what `mosquitto_sub -q 1 -t 'home/#'` does beside a busy fleet. The node must not read the queued MQTT 3 packet as one
+// of MQTT 5, which would take the first byte of the payload for a length.
 func TestQoS0BehindAFullWindowOfRetainedMessagesDoesNotCrashTheNode(t *testing.T) {
 	wiretest.InBothVersions(t, func(t *testing.T, version byte) {
 		const retained = 2 * mosquittoWindow

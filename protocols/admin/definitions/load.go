@@ -17,7 +17,7 @@ import (
 // The names of the marks that describe the last loaded file. A mark is a named value in the catalog.
 const (
 	recordMark = "definitions.record" // an importRecord
-	// checksumMark holds the file's SHA-256, which is all that commit 98104231 knows of it.
+	// checksumMark holds the file's SHA-256, which is all that a build of cluster version 1 knows of it.
 	checksumMark = "definitions"
 )
 

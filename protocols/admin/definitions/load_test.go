@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// Commit 98104231 has left only the checksum of the file that it has imported.
+// A build of cluster version 1 leaves only the checksum of the file that it has imported.
 func TestFirstLoadAfterAnUpgradeUndoesNoChange(t *testing.T) {
 	const file = `
 users: [{name: app, password: leaked}, {name: gone, password: leaked}]
