@@ -2,11 +2,13 @@ package pubsub
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/storage/textfile"
 )
@@ -19,7 +21,6 @@ const maxJSONMessage = 256 << 20
 func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, out chan<- Outgoing) error {
 	input := &lineCounter{in: textfile.NewReader(in), line: 1}
 	decoder := json.NewDecoder(input)
-	var text json.RawMessage
 	for isInArray := false; ; {
 		hasMore := decoder.More()
 		var first [1]byte
@@ -31,17 +32,18 @@ func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, ou
 				return nil
 			}
 			if err != nil {
-				return input.syntaxError(decoder, err)
+				input.advanceTo(decoder.InputOffset())
+				return atLine(input.nextLine(), explainJSONError(err))
 			}
 			isInArray = !isInArray
 			continue
 		}
 
-		if err := decoder.Decode(&text); err != nil {
-			return input.syntaxError(decoder, err)
+		e, line, err := readExported(decoder, input)
+		if err != nil {
+			return atLine(line, err)
 		}
-		line := input.advanceTo(decoder.InputOffset() - int64(len(text)))
-		m, err := parseExported(text, protocol, to)
+		m, err := e.outgoing(protocol, to)
 		if err != nil {
 			return atLine(line, err)
 		}
@@ -55,6 +57,33 @@ func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, ou
 	}
 }
 
+// readExported decodes the next value, and returns the line on which it begins, also after an error.
+func readExported(decoder *json.Decoder, input *lineCounter) (e exported, line int, err error) {
+	input.advanceTo(decoder.InputOffset())
+	err = decoder.Decode(&e)
+	line = input.nextLine()
+	if err != nil {
+		return e, line, explainJSONError(err)
+	}
+
+	// The decoder has replaced what is not UTF-8, which would change the message silently.
+	if text := input.advanceTo(decoder.InputOffset()); !utf8.Valid(text) {
+		return e, line, errors.New("the text is not UTF-8")
+	}
+	return e, line, nil
+}
+
+// explainJSONError rewords those errors of the decoder that speak of Go.
+func explainJSONError(err error) error {
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf("%s must not be a JSON %s", cmp.Or(wrong.Field, "a message"), wrong.Value)
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return errors.New("the input ends in the middle of a JSON value")
+	}
+	return err
+}
+
 // lineCounter passes its input on, and finds the lines of offsets in it.
 type lineCounter struct {
 	in     io.Reader
@@ -65,7 +94,7 @@ type lineCounter struct {
 
 // Read implements io.Reader.
 func (c *lineCounter) Read(p []byte) (int, error) {
-	if c.ahead.Len() > 2*maxJSONMessage { // it still has the previous message
+	if c.ahead.Len() > maxJSONMessage {
 		return 0, fmt.Errorf("the message is longer than %d bytes", maxJSONMessage)
 	}
 	n, err := c.in.Read(p)
@@ -73,20 +102,17 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// advanceTo returns the line of an offset, which must not be before that of the previous call.
-func (c *lineCounter) advanceTo(offset int64) int {
+// advanceTo moves on to an offset, and returns the text that it has passed. That is valid until the next call of a method.
+func (c *lineCounter) advanceTo(offset int64) []byte {
 	passed := c.ahead.Next(int(max(offset-c.offset, 0)))
 	c.line += bytes.Count(passed, []byte("\n"))
 	c.offset += int64(len(passed))
-	return c.line
+	return passed
 }
 
-// syntaxError adds the line on which the value begins that the decoder has failed to read.
-func (c *lineCounter) syntaxError(decoder *json.Decoder, err error) error {
-	c.advanceTo(decoder.InputOffset())
+// nextLine moves on to the beginning of the next value, and returns its line.
+func (c *lineCounter) nextLine() int {
 	separators := c.ahead.Len() - len(bytes.TrimLeft(c.ahead.Bytes(), ", \t\r\n"))
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("the input ends in the middle of a JSON value")
-	}
-	return fmt.Errorf("line %d: %w", c.advanceTo(c.offset+int64(separators)), err)
+	c.advanceTo(c.offset + int64(separators))
+	return c.line
 }

@@ -3,14 +3,12 @@ package pubsub
 import (
 	"cmp"
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
@@ -36,19 +34,8 @@ type exported struct {
 	Encoding   string            `json:"payload_encoding"`
 }
 
-// parseExported converts the JSON of one message for a publish to a target.
-func parseExported(text []byte, protocol string, to *Target) (m Outgoing, err error) {
-	var e exported
-	if !utf8.Valid(text) {
-		return m, errors.New("the text is not UTF-8")
-	}
-	if err := json.Unmarshal(text, &e); err != nil {
-		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			return m, fmt.Errorf("%s must not be a JSON %s", cmp.Or(wrong.Field, "a message"), wrong.Value)
-		}
-		return m, err
-	}
-
+// outgoing converts the message for a publish to a target.
+func (e *exported) outgoing(protocol string, to *Target) (m Outgoing, err error) {
 	if m.Payload, err = e.payload(); err != nil {
 		return m, err
 	}
