@@ -57,14 +57,19 @@ func deleteMatchingRetained(c *caller, req *api.RetainedFilter) (*api.RetainedDe
 	var d retainedDeletion
 	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
 		d.publisher = conn.Publisher(&d)
-		defer d.publisher.Close()
 
 		var failure error
 		err := c.s.broker.Retained.Browse(c.ctx, conn.Client, req.Filter, "", func(topic string, _ *kernel.Record) bool {
 			failure = d.add(c.ctx, topic)
 			return failure == nil
 		})
-		return cmp.Or(failure, err, d.settle(c.ctx))
+		err = cmp.Or(failure, err, d.settle(c.ctx))
+		d.publisher.Close()
+
+		d.countFailedButGone(func(visit func(string, *kernel.Record) bool) error {
+			return c.s.broker.Retained.Browse(c.ctx, conn.Client, req.Filter, "", visit)
+		})
+		return err
 	})
 
 	c.Audit(fields{"filter": req.Filter, "deleted": d.deleted})
@@ -81,10 +86,10 @@ type retainedDeletion struct {
 	publisher *publishing.Publisher
 	topics    []string // of the current batch, by token
 
-	mu          sync.Mutex // guards the rest until the publisher is closed
-	deleted     int64
-	failure     error // the first one
-	failedToken uint64
+	mu           sync.Mutex // guards the rest until the publisher is closed
+	deleted      int64
+	failure      error // that of the first failed token
+	failedTokens []uint64
 }
 
 // add begins the deletion of a topic's message. If that fills the batch, it waits for the outcomes.
@@ -109,10 +114,31 @@ func (d *retainedDeletion) settle(ctx context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.failure != nil {
-		return deletionError(d.topics[d.failedToken], d.failure)
+		return deletionError(d.topics[d.failedTokens[0]], d.failure)
 	}
 	d.topics = d.topics[:0]
 	return nil
+}
+
+// countFailedButGone adds the messages that are deleted although their publish has failed, as when a full queue has refused
+// the empty message. browse visits the remaining messages in order. If it fails, the count stays. The publisher must be closed.
+func (d *retainedDeletion) countFailedButGone(browse func(visit func(string, *kernel.Record) bool) error) {
+	if len(d.failedTokens) == 0 {
+		return
+	}
+
+	gone := map[string]bool{}
+	for _, token := range d.failedTokens {
+		gone[d.topics[token]] = true
+	}
+	last := d.topics[len(d.topics)-1]
+	err := browse(func(remaining string, _ *kernel.Record) bool {
+		delete(gone, remaining)
+		return kernel.CompareTopics(remaining, last) < 0
+	})
+	if err == nil {
+		d.deleted += int64(len(gone))
+	}
 }
 
 func deletionError(topic string, err error) error {
@@ -123,12 +149,12 @@ func deletionError(topic string, err error) error {
 func (d *retainedDeletion) Completed(token uint64, res kernel.Result) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch {
-	case res.Err == nil:
+	if res.Err == nil {
 		d.deleted++
-	case d.failure == nil:
-		d.failure, d.failedToken = res.Err, token
+		return
 	}
+	d.failure = cmp.Or(d.failure, res.Err)
+	d.failedTokens = append(d.failedTokens, token)
 }
 
 // Flush implements kernel.Completion.

@@ -68,6 +68,22 @@ func TestRetainedDeleteStopsAtADenialAndSaysHowFarItGot(t *testing.T) {
 	}
 }
 
+func TestRetainedDeleteCountsWhatAFullQueueHasRefused(t *testing.T) {
+	const messages = 1500
+	root := harness.Name("lamps")
+	retainMany(t, root, messages)
+	api := shared.API()
+	api.Must(t, "PUT", "queues/%2F/"+root, `{"durable":true,"arguments":{"x-max-length":10,"x-overflow":"reject-publish"}}`)
+	api.Must(t, "POST", "bindings/%2F/e/amq.topic/q/"+root, `{"routing_key":"`+root+`.#"}`)
+
+	_, answer := api.Call(t, "DELETE", "mqtt/retained/%2F?filter="+root+"/%2B", nil)
+
+	gone := messages - countRetained(t, root)
+	if want := fmt.Sprintf(`deleted: %d"`, gone); gone <= 10 || !strings.Contains(answer, want) {
+		t.Errorf("got %s with %d messages gone, want that count, and more than the queue has taken", answer, gone)
+	}
+}
+
 func TestDeletionOfRetainedMessagesNeedsAFilter(t *testing.T) {
 	root := harness.Name("lamps")
 	retainMany(t, root, 1)
