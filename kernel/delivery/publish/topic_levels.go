@@ -11,10 +11,10 @@ import (
 const DefaultTopicLevels = 200
 
 // CheckLevels returns CodeLimit if an MQTT topic name has too many levels for a new message. The time to match a name
-// grows with its levels times the wildcards of a binding.
+// grows with its levels times the wildcards of a binding. Dots count like slashes, because a binding's words end at both.
 func (s *Service) CheckLevels(name string) error {
 	limit := s.cfg.TopicLevels
-	if len(name) < limit || strings.Count(name, "/") < limit {
+	if len(name) < limit || strings.Count(name, "/")+strings.Count(name, ".") < limit {
 		return nil
 	}
 	return levelsError{kernel.NewError(kernel.CodeLimit, "the topic has too many levels (limit %d, mqtt.max_filter_levels)", limit)}
