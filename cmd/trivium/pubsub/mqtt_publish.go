@@ -138,6 +138,10 @@ func (p *mqttPublisher) send(m Outgoing, more <-chan Outgoing) {
 }
 
 func (p *mqttPublisher) write(m Outgoing) error {
+	if len(m.Payload) > p.maxPacketSize { // the broker would close the connection
+		return atLine(m.line, fmt.Errorf("the message has %d bytes, and the broker's limit for a packet is %d", len(m.Payload), p.maxPacketSize))
+	}
+
 	_, err := p.PublishWithOptions(p.ctx, m.forMQTT(p.to), paho.PublishOptions{Method: paho.PublishMethod_AsyncSend})
 	if err == nil && p.to.QoS > 0 {
 		p.pending = append(p.pending, unanswered{p.session.lastAnswer, len(m.Payload)})
@@ -183,18 +187,24 @@ func refusalOf(answer packets.ControlPacket) error {
 	const firstError = 0x80 // MQTT 5.0, 2.4
 	var code byte
 	var reason func() string
+	var properties *packets.Properties
 	switch ack := answer.Content.(type) {
 	case *packets.Puback:
-		code, reason = ack.ReasonCode, ack.Reason
+		code, reason, properties = ack.ReasonCode, ack.Reason, ack.Properties
 	case *packets.Pubrec:
-		code, reason = ack.ReasonCode, ack.Reason
+		code, reason, properties = ack.ReasonCode, ack.Reason, ack.Properties
 	}
 
-	switch {
-	case code < firstError:
+	if code < firstError {
 		return nil
-	case code == packets.PubackQuotaExceeded:
-		return errors.New("the broker has blocked this publisher because of a quota or a full queue (0x97); see `trivium status`")
 	}
-	return fmt.Errorf("error publishing: %s", reason())
+
+	err := fmt.Errorf("error publishing: %s", reason())
+	if code == packets.PubackQuotaExceeded {
+		err = errors.New("the broker has refused the message because of a limit, a quota or a full queue (0x97); its log says which")
+	}
+	if properties != nil && properties.ReasonString != "" {
+		return fmt.Errorf("%w; the broker says: %s", err, properties.ReasonString)
+	}
+	return err
 }

@@ -38,6 +38,17 @@ func TestPipeOverMQTTCountsWhatAFullQueueTook(t *testing.T) {
 	}
 }
 
+func TestPipeOverMQTTNamesTheLimitOfAPacket(t *testing.T) {
+	queue := harness.Name("large")
+	manage(t, "queue", "create", queue)
+
+	got := failingPipe(t, "small\n"+strings.Repeat("x", 20<<20)+"\n", arguments("pub", "mqtt", queue))
+
+	if !strings.Contains(got, "after 1 confirmed") || !strings.Contains(got, "limit for a packet") {
+		t.Errorf("got %q, want one confirmed message and the limit", got)
+	}
+}
+
 // The broker allows five unacknowledged publishes, and answers none before it has them all.
 func TestPipeOverMQTTAccountsForEachMessageInFlight(t *testing.T) {
 	const window = 5

@@ -1,4 +1,5 @@
-package server
+// Package collector tunes Go's garbage collector for the broker, and for commands that move many messages.
+package collector
 
 import (
 	"context"
@@ -26,9 +27,9 @@ const (
 	targetStep = 25
 )
 
-// tuneCollector adjusts the garbage collector's target after each collection until ctx is done. It does
+// Tune adjusts the garbage collector's target after each collection until ctx is done. It does
 // nothing if the user has set GOGC.
-func tuneCollector(ctx context.Context) {
+func Tune(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
@@ -38,7 +39,7 @@ func tuneCollector(ctx context.Context) {
 	t.awaitCollection()
 }
 
-// collectorTuner is the state of tuneCollector. Only one call of adjust is pending at a time.
+// collectorTuner is the state of Tune. Only one call of adjust is pending at a time.
 type collectorTuner struct {
 	ctx       context.Context
 	target    int

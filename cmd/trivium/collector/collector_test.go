@@ -1,4 +1,4 @@
-package server
+package collector
 
 import (
 	"runtime"
@@ -34,7 +34,7 @@ func TestCollectorTargetFollowsTheLoad(t *testing.T) {
 func TestCollectorKeepsTheTargetThatTheUserHasSet(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(123))
 	t.Setenv("GOGC", "123")
-	tuneCollector(t.Context())
+	Tune(t.Context())
 	runtime.GC()
 
 	sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
