@@ -139,6 +139,10 @@ func checkProperty(name string, value any) error {
 
 func (e *exported) setHeaders(m *Outgoing) error {
 	headers := e.Headers
+	if len(headers) == 0 && e.Properties["headers"] == nil {
+		return nil
+	}
+
 	if nested, ok := e.Properties["headers"].(map[string]any); ok {
 		maps.Copy(nested, headers)
 		headers = nested
