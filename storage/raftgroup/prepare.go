@@ -17,9 +17,10 @@ const (
 	// appends and announcements.
 	leaderConnections = 3
 
-	// barrierWait limits the wait for a new leader's first barrier, and barrierPause is the time between two looks.
-	barrierWait  = 20 * time.Millisecond
-	barrierPause = 100 * time.Microsecond
+	// firstEntryWait limits the wait for each of a new leader's first entries, and firstEntryPause is the time between
+	// two looks.
+	firstEntryWait  = 20 * time.Millisecond
+	firstEntryPause = 100 * time.Microsecond
 )
 
 // PrepareElection opens the connections over which this replica would campaign and lead, unless they are open. Its calls
@@ -55,25 +56,42 @@ func (g *Group) greet(voter Server) error {
 	return g.inbound.RequestPreVote(raft.ServerID(voter.ID), raft.ServerAddress(voter.Address), poll, &raft.RequestPreVoteResponse{})
 }
 
-// addFirstBarrier adds the barrier of lead to an append that ends with a new leader's first entry. The barrier is
-// logged a moment after that entry, and would otherwise wait for the answer to this append.
-func (g *Group) addFirstBarrier(req *raft.AppendEntriesRequest) {
-	r := g.raft.Load()
-	if r == nil || len(req.Entries) == 0 {
-		return
-	}
-	last := req.Entries[len(req.Entries)-1]
-	if last.Type != raft.LogNoop || last.Term != req.Term {
+// addFirstEntries adds a new leader's first two entries, the library's no-op and the barrier of lead, to an append that
+// ends just before one of them. Replication starts a moment before they are logged, so they would otherwise wait for the
+// answer to an empty append. An entry that is not logged in time goes with a later append.
+func (g *Group) addFirstEntries(req *raft.AppendEntriesRequest) {
+	if isHeartbeat(req) {
 		return
 	}
 
-	for waited := time.Duration(0); waited < barrierWait && r.LastIndex() <= last.Index; waited += barrierPause {
-		time.Sleep(barrierPause)
+	last := &raft.Log{Index: req.PrevLogEntry, Term: req.PrevLogTerm}
+	if n := len(req.Entries); n > 0 {
+		last = req.Entries[n-1]
 	}
-	next := new(raft.Log)
-	if r.LastIndex() > last.Index && g.store.GetLog(last.Index+1, next) == nil && next.Term == req.Term {
-		req.Entries = append(req.Entries, next)
+	for last.Term < req.Term || last.Type == raft.LogNoop {
+		last = g.awaitEntry(last.Index + 1)
+		if last == nil || last.Term != req.Term { // the log may hold another leader's entries by now
+			return
+		}
+		req.Entries = append(req.Entries, last)
 	}
+}
+
+// awaitEntry returns the entry at index, or nil if the library has not stored it within firstEntryWait.
+func (g *Group) awaitEntry(index uint64) *raft.Log {
+	r := g.raft.Load()
+	if r == nil {
+		return nil
+	}
+
+	for waited := time.Duration(0); waited < firstEntryWait && r.LastIndex() < index; waited += firstEntryPause {
+		time.Sleep(firstEntryPause)
+	}
+	entry := new(raft.Log)
+	if r.LastIndex() < index || g.store.GetLog(index, entry) != nil {
+		return nil
+	}
+	return entry
 }
 
 // WasJustElected reports whether this replica leads, and has won its election less than a heartbeat timeout ago. Unlike
