@@ -59,7 +59,7 @@ type Cluster interface {
 	WillServe(l kernel.Location) bool
 	// Changed returns a channel that is closed when an answer of Locate may have changed.
 	Changed() <-chan struct{}
-	// Conn returns a shared connection to another node.
+	// Conn returns a shared connection to another node. ctx limits only the wait for it.
 	Conn(ctx context.Context, node string) (grpc.ClientConnInterface, error)
 }
 
@@ -359,7 +359,8 @@ func (c conn) NewStream(
 const handoverWait = 200 * time.Millisecond
 
 // dial connects to the node that serves the location. The returned context names the location
-// and ends when another node serves it, because a paused node would never answer.
+// and ends when another node serves it, because a paused node would never answer. The wait for a connection ends
+// without handoverWait, because nothing has been sent yet.
 func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterface, error) {
 	changed := c.Changed()
 	node, local, gone := c.Locate(c.location)
@@ -371,6 +372,8 @@ func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterfa
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
+	connecting, stopConnecting := context.WithCancel(ctx)
+	defer stopConnecting()
 	go func() {
 		defer cancel()
 		for moved := false; !moved; {
@@ -384,10 +387,11 @@ func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterfa
 			moved = gone || (now != "" && now != node)
 		}
 
+		stopConnecting()
 		wakeup.Sleep(ctx, handoverWait)
 	}()
 
-	remote, err := c.cluster.Conn(ctx, node)
+	remote, err := c.cluster.Conn(connecting, node)
 	if err != nil {
 		return nil, nil, kernel.NewError(kernel.CodeUnavailable, "failed to reach %v: %v", c.location, err)
 	}

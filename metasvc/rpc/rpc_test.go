@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -139,6 +140,33 @@ func TestCallLeavesPausedLeader(t *testing.T) {
 				err, repeats.Load())
 		}
 	}
+}
+
+// unreachableCluster never connects to another node.
+type unreachableCluster struct{ *testCluster }
+
+func (unreachableCluster) Conn(ctx context.Context, _ string) (grpc.ClientConnInterface, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestCallStopsConnectingToAFormerLeaderAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &testCluster{leader: "b", changed: make(chan struct{})}
+		c.routers = map[string]*Router{"a": NewRouter("a", unreachableCluster{c})}
+		result := make(chan error, 1)
+		go func() { result <- c.call(t.Context(), group, Once) }()
+		synctest.Wait()
+
+		c.lead(t.Context(), "a", func(context.Context) error { return nil })
+		synctest.Wait() // no timer fires meanwhile
+		if len(result) == 0 {
+			t.Error("the call still waits for the former leader, want it answered by the new one")
+		}
+		if err := <-result; err != nil {
+			t.Errorf("call = %v, want no error", err)
+		}
+	})
 }
 
 func TestCallWithoutLeader(t *testing.T) {
