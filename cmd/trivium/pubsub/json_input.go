@@ -10,6 +10,8 @@ import (
 	"io"
 	"unicode/utf8"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/storage/textfile"
 )
 
@@ -95,7 +97,7 @@ type lineCounter struct {
 // Read implements io.Reader.
 func (c *lineCounter) Read(p []byte) (int, error) {
 	if c.ahead.Len() > maxJSONMessage {
-		return 0, fmt.Errorf("the message is longer than %d bytes", maxJSONMessage)
+		return 0, fmt.Errorf("the message is longer than %s", humanize.IBytes(maxJSONMessage))
 	}
 	n, err := c.in.Read(p)
 	c.ahead.Write(p[:n])

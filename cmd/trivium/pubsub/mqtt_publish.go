@@ -139,7 +139,10 @@ func (p *mqttPublisher) send(m Outgoing, more <-chan Outgoing) {
 
 func (p *mqttPublisher) write(m Outgoing) error {
 	if len(m.Payload) > p.maxPacketSize { // the broker would close the connection
-		return atLine(m.line, fmt.Errorf("the message has %d bytes, and the broker's limit for a packet is %d", len(m.Payload), p.maxPacketSize))
+		return atLine(
+			m.line,
+			fmt.Errorf("the message has %d bytes, and the broker's limit for a packet is %d", len(m.Payload), p.maxPacketSize),
+		)
 	}
 
 	_, err := p.PublishWithOptions(p.ctx, m.forMQTT(p.to), paho.PublishOptions{Method: paho.PublishMethod_AsyncSend})

@@ -256,8 +256,12 @@ func TestLevelsOfPublishesAndWillsAreLimited(t *testing.T) {
 	p := open(t, b.Addresses, clean(wire.V5))
 
 	for topic, want := range map[string]wire.Code{
-		"a/b/c": 0x10, "a/b.c": 0x10, "$delayed/9/a/b/c": 0,
-		"a/b/c/d": wire.QuotaExceeded, "a.b.c.d": wire.QuotaExceeded, "a/b.c/d": wire.QuotaExceeded,
+		"a/b/c":            0x10,
+		"a/b.c":            0x10,
+		"$delayed/9/a/b/c": 0,
+		"a/b/c/d":          wire.QuotaExceeded,
+		"a.b.c.d":          wire.QuotaExceeded,
+		"a/b.c/d":          wire.QuotaExceeded,
 	} {
 		if got := wire.Code(p.Publish(topic, "x")); got != want {
 			t.Errorf("PUBACK for %q: got 0x%02x, want 0x%02x", topic, got, want)

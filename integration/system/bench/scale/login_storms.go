@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -88,10 +88,10 @@ func (s *loginStorm) start(clients int, pause time.Duration, attempt func(*login
 	var all sync.WaitGroup
 	for client := range clients {
 		all.Go(func() {
-			kernel.Sleep(ctx, rand.N(stormLead/2))
+			wakeup.Sleep(ctx, rand.N(stormLead/2))
 			for ctx.Err() == nil {
 				attempt(s, ctx, client)
-				kernel.Sleep(ctx, pause)
+				wakeup.Sleep(ctx, pause)
 			}
 		})
 	}
