@@ -25,10 +25,6 @@ var stackFigures = []results.Figure{
 
 // block returns the content of a marked block.
 func (r *renderer) block(name string) string {
-	if slices.Contains(MayBeMissing, name) && r.file.Part(name) == nil {
-		return fmt.Sprintf("*Part `%s` has not been measured yet.*", name)
-	}
-
 	for _, c := range comparisons {
 		if c.block == name {
 			return r.compare(c)
@@ -36,21 +32,18 @@ func (r *renderer) block(name string) string {
 	}
 
 	content, ok := map[string]func() string{
-		"machine":        r.machine,
-		"wins":           r.wins,
-		"stack":          r.stack,
-		fastDevices:      r.fastDevices,
-		"memory":         r.memory,
-		"http":           r.http,
-		"errors":         r.errorCounts,
-		"replay":         r.replay,
-		"repair":         r.repair,
-		"nodes":          r.nodes,
-		"features":       r.features,
-		"readme-machine": r.readmeMachine,
-		"readme-stack":   r.readmeStack,
-		"readme-rates":   r.readmeRates,
-		"readme-waits":   r.readmeWaits,
+		"machine":   r.machine,
+		"wins":      r.wins,
+		"stack":     r.stack,
+		fastDevices: r.fastDevices,
+		"memory":    r.memory,
+		"http":      r.http,
+		"errors":    r.errorCounts,
+		"replay":    r.replay,
+		"repair":    r.repair,
+		"nodes":     r.nodes,
+		"features":  r.features,
+		"headlines": r.headlines,
 	}[name]
 	if !ok {
 		r.fail("there is no block %s", name)
@@ -59,80 +52,21 @@ func (r *renderer) block(name string) string {
 	return content()
 }
 
-// latest returns a part of the latest build, or else the one with the latest date.
-func (r *renderer) latest() (latest results.Part) {
-	for _, p := range r.file.Parts {
-		if p.Commit == r.file.Commit {
-			return p
-		}
-		if p.Date > latest.Date {
-			latest = p
-		}
-	}
-	return latest
-}
-
 func describeMachine(m results.Machine) string {
 	return fmt.Sprintf("%d cores (%s), %d GiB of memory, %s and %s", m.Cores, m.CPU, m.MemoryGiB, m.System, m.FileSystem)
 }
 
 func (r *renderer) machine() string {
 	versions := map[string]bool{}
-	var dates []string
 	for _, p := range r.file.Parts {
 		for program, version := range p.Versions {
 			versions[program+" "+version] = true
 		}
-		if p.Commit == r.file.Commit {
-			dates = append(dates, p.Date)
-		}
 	}
 
-	text := fmt.Sprintf("The machine has %s.\nThe versions are %s.\n",
-		describeMachine(r.latest().Machine), strings.Join(slices.Sorted(maps.Keys(versions)), ", "))
-	if len(dates) > 0 {
-		text += fmt.Sprintf("Trivium is commit %s, last measured on %s.\n", r.file.Commit, slices.Max(dates))
-	}
-	return text
-}
-
-// shortcomings returns how a part differs from a full measurement of the latest build.
-func (r *renderer) shortcomings(p *results.Part) (list []string) {
-	if p.Commit != r.file.Commit {
-		list = append(list, "with an earlier build")
-	}
-	if p.Machine != r.latest().Machine {
-		list = append(list, "on a machine with "+describeMachine(p.Machine))
-	}
-	if !p.Idle {
-		list = append(list, "on a machine that may have been busy")
-	}
-
-	kept := 0
-	for _, c := range p.Cells {
-		for _, runs := range c.Figures {
-			kept = max(kept, len(runs))
-		}
-	}
-	switch {
-	case p.Runs == 1:
-		list = append(list, "in only one run")
-	case p.Runs < FullRuns:
-		list = append(list, fmt.Sprintf("in only %d runs", p.Runs))
-	case kept < p.Runs:
-		list = append(list, fmt.Sprintf("in %d runs whose spread was not kept", p.Runs))
-	}
-	return list
-}
-
-// remarks returns a line for each of the parts that has shortcomings.
-func (r *renderer) remarks(parts ...string) (text string) {
-	for _, name := range parts {
-		if list := r.shortcomings(r.part(name)); len(list) > 0 {
-			text += fmt.Sprintf("*Part `%s` was measured %s.*\n", name, strings.Join(list, ", "))
-		}
-	}
-	return text
+	return fmt.Sprintf("All tables in which `make bench` writes the figures are of one build, which the data file names, on one machine.\n"+
+		"It has %s.\nThe versions are %s.\n",
+		describeMachine(r.file.Machine), strings.Join(slices.Sorted(maps.Keys(versions)), ", "))
 }
 
 // stackTable compares the stacks of main at a rate, and adds a row for each of the named stacks of variants.
@@ -161,7 +95,7 @@ func stackTable(rate string, main, variants *results.Part, names ...string) stri
 }
 
 func (r *renderer) fastDevices() string {
-	return stackTable(lowRate, r.part(fastDevices), nil) + r.remarks(fastDevices)
+	return stackTable(lowRate, r.part(fastDevices), nil)
 }
 
 func (r *renderer) stack() (text string) {
@@ -175,7 +109,7 @@ func (r *renderer) stack() (text string) {
 		uses = append(uses, fmt.Sprintf("%s %s %% and %s MiB", peer, number(cpu), number(memory)))
 	}
 	return text + fmt.Sprintf("At %s, each peer by itself takes: %s.\n\n",
-		lowRate, strings.Join(uses, ", ")) + r.remarks("stack", "stack-variants")
+		lowRate, strings.Join(uses, ", "))
 }
 
 func (r *renderer) memory() string {
@@ -184,7 +118,7 @@ func (r *renderer) memory() string {
 	for _, row := range p.Rows() {
 		t.add(row, spread(results.PeakMemory, p.Get(row, results.Trivium, results.PeakMemory)))
 	}
-	return t.String() + r.remarks("memory")
+	return t.String()
 }
 
 func (r *renderer) replay() string {
@@ -203,7 +137,7 @@ func (r *renderer) replay() string {
 		}
 		t.add(cells...)
 	}
-	return t.String() + r.remarks("replay")
+	return t.String()
 }
 
 func (r *renderer) repair() string {
@@ -217,7 +151,7 @@ func (r *renderer) repair() string {
 		}
 		t.add(cells...)
 	}
-	return t.String() + r.remarks("repair")
+	return t.String()
 }
 
 func (r *renderer) nodes() string {
@@ -240,7 +174,7 @@ func (r *renderer) nodes() string {
 		}
 		t.add(cells...)
 	}
-	return t.String() + r.remarks("nodes")
+	return t.String()
 }
 
 func (r *renderer) http() string {
@@ -259,7 +193,7 @@ func (r *renderer) http() string {
 	}
 
 	shared := r.median("http", many, results.Trivium, results.MessagesPerSync)
-	return t.String() + fmt.Sprintf("The 64 publishers share one sync among %s messages.\n\n", number(shared)) + r.remarks("http")
+	return t.String() + fmt.Sprintf("The 64 publishers share one sync among %s messages.\n\n", number(shared))
 }
 
 // errorCounts sums the errors of all kinds of client during the failures, also of those that have no row on the page.

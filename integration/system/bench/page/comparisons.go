@@ -111,8 +111,8 @@ func (l line) ratio(broker string, figure results.Figure) string {
 	return ""
 }
 
-// lines returns the rows of a comparison that have been measured, and their parts.
-func (r *renderer) lines(c comparison) (lines []line, parts []string) {
+// lines returns the rows of a comparison that have been measured.
+func (r *renderer) lines(c comparison) (lines []line) {
 	rows := c.rows
 	if rows == nil {
 		for _, name := range r.part(c.block).Rows() {
@@ -129,15 +129,14 @@ func (r *renderer) lines(c comparison) (lines []line, parts []string) {
 		}
 		if slices.Contains(l.part.Rows(), row.name) {
 			lines = append(lines, l)
-			parts = append(parts, row.part)
 		}
 	}
-	return lines, slices.Compact(parts)
+	return lines
 }
 
 // compare returns the table of a comparison.
 func (r *renderer) compare(c comparison) string {
-	lines, parts := r.lines(c)
+	lines := r.lines(c)
 	var names []string
 	for _, l := range lines {
 		if l.peer != "" && !slices.Contains(names, l.peer) {
@@ -145,7 +144,7 @@ func (r *renderer) compare(c comparison) string {
 		}
 	}
 	if slices.Contains(names, results.Kafka) {
-		return compareWithKafka(lines) + r.remarks(parts...)
+		return compareWithKafka(lines)
 	}
 
 	peer := "Peer"
@@ -171,7 +170,7 @@ func (r *renderer) compare(c comparison) string {
 		}
 		t.add(cells...)
 	}
-	return t.String() + r.remarks(parts...)
+	return t.String()
 }
 
 func compareWithKafka(lines []line) string {

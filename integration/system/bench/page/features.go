@@ -32,7 +32,7 @@ func (r *renderer) features() string {
 			gaps.add(scenario, operation, "It takes "+strings.Join(list, ", and "))
 		}
 	}
-	return "The gaps:\n\n" + gaps.orNone() + "All operations:\n\n" + all.String() + r.remarks(p.Name)
+	return "The gaps:\n\n" + gaps.orNone() + "All operations:\n\n" + all.String()
 }
 
 // median returns the median of a figure, or nothing without runs.

@@ -11,19 +11,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/integration/system/bench/results"
 )
-
-// FullRuns is the number of runs below which a page warns of a part.
-const FullRuns = 3
-
-// MayBeMissing lists the parts that the pages can do without. Until one is measured, the block with its name says so.
-var MayBeMissing = []string{
-	"replay", "repair", "kafka-variants", fastDevices, "patterns", "stomp", "web-stomp", "nodes", "distant", "features",
-}
 
 const imageDir = "docs/images"
 
@@ -32,7 +23,7 @@ var (
 	block = regexp.MustCompile(`(?s)(<!-- bench: ([\w-]+) -->\n).*?(<!-- end -->)`)
 )
 
-// Write updates the pages and the charts below root.
+// Write updates the pages and the charts below root. It writes nothing if the data file lacks a figure.
 func Write(root string) error {
 	files, err := render(root)
 	if err != nil {
@@ -99,9 +90,7 @@ func (r *renderer) part(name string) *results.Part {
 		return p
 	}
 
-	if !slices.Contains(MayBeMissing, name) {
-		r.fail("%s has no part %s", results.Path, name)
-	}
+	r.fail("%s has no part %s", results.Path, name)
 	return &results.Part{Name: name}
 }
 

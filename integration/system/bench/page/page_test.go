@@ -1,8 +1,10 @@
 package page
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,26 +32,33 @@ func TestPagesMatchTheDataFile(t *testing.T) {
 	}
 }
 
-func TestRemarksSayHowAPartFallsShort(t *testing.T) {
-	for want, change := range map[string]func(*results.Part){
-		"":                                     func(*results.Part) {},
-		"with an earlier build":                func(p *results.Part) { p.Commit = "old" },
-		"in only one run":                      func(p *results.Part) { p.Runs = 1 },
-		"in only 2 runs":                       func(p *results.Part) { p.Runs = 2 },
-		"in 5 runs whose spread was not kept":  func(p *results.Part) { p.Runs = 5 },
-		"on a machine that may have been busy": func(p *results.Part) { p.Idle = false },
-	} {
-		p := results.Part{
-			Commit: "new",
-			Runs:   3,
-			Idle:   true,
-			Cells:  []results.Cell{{Figures: map[results.Figure]results.Runs{results.Rate: {1, 2, 3}}}},
-		}
+func TestPagesNeedEveryPart(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	root, err := Copy(repository)
+	must(t, err)
+	complete, err := results.Load(root)
+	must(t, err)
 
-		change(&p)
-		r := renderer{file: &results.File{Commit: "new"}}
-		if got := strings.Join(r.shortcomings(&p), "; "); got != want {
-			t.Errorf("got the remark %q, want %q", got, want)
+	for i, missing := range complete.Parts {
+		file := results.File{Setting: complete.Setting, Parts: slices.Delete(slices.Clone(complete.Parts), i, i+1)}
+		must(t, file.Save(root))
+		if err := Write(root); err == nil || !strings.Contains(err.Error(), "has no part "+missing.Name) {
+			t.Errorf("without the part %s: got %v, want an error that names it", missing.Name, err)
+		}
+	}
+}
+
+func TestDataFileRefusesAnotherBuildOrMachine(t *testing.T) {
+	file, err := results.Load(repository)
+	must(t, err)
+	otherBuild, otherMachine := file.Setting, file.Setting
+	otherBuild.Commit = "other"
+	otherMachine.Machine.Cores++
+
+	for _, setting := range []results.Setting{otherBuild, otherMachine} {
+		err := file.Put(results.Part{Name: "rates"}, setting)
+		if !errors.Is(err, results.ErrOtherSetting) || len(file.Part("rates").Cells) == 0 {
+			t.Errorf("%+v: got %v, want a refusal that keeps the saved figures", setting, err)
 		}
 	}
 }
@@ -71,20 +80,18 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 	must(t, err)
 	cells, err := results.ReadRecords(records)
 	must(t, err)
-	file.Put(results.Part{Name: "cluster", Commit: "new", Date: "2000-01-01", Runs: 3, Idle: true, Cells: cells})
+	must(t, file.Put(results.Part{Name: "cluster", Runs: 3, Cells: cells}, file.Setting))
 	must(t, file.Save(root))
 	must(t, Write(root))
 
 	text, err := os.ReadFile(filepath.Join(root, pages[1]))
 	must(t, err)
-	for part, want := range map[string]bool{
-		"| Example | 1,100 (1,000–1,210) | 2,210 (2,000–2,420) | 0.50 |": true,
-		"| Example | msg/s | 2,210 | 1,100 |":                            true,
-		"`rates` was measured with an earlier build":                     true,
-		"`cluster` was measured":                                         false,
+	for _, want := range []string{
+		"| Example | 1,100 (1,000–1,210) | 2,210 (2,000–2,420) | 0.50 |",
+		"| Example | msg/s | 2,210 | 1,100 |",
 	} {
-		if got := strings.Contains(string(text), part); got != want {
-			t.Errorf("the page contains %q: got %v, want %v", part, got, want)
+		if !strings.Contains(string(text), want) {
+			t.Errorf("the page lacks the row %q", want)
 		}
 	}
 }

@@ -22,8 +22,7 @@ func (r *renderer) wins() string {
 		}
 
 		for _, c := range sources {
-			lines, _ := r.lines(c)
-			for _, l := range lines {
+			for _, l := range r.lines(c) {
 				if promisesLess(peer, c.block, l.name) {
 					weaker.addWins(peer, c, l)
 				} else {

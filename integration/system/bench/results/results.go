@@ -5,6 +5,7 @@ package results
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -75,23 +76,23 @@ const (
 // WaitLimit is the LongestWait of a client that was given up.
 const WaitLimit = 20
 
-// File is the data file.
+// File is the data file. All its parts are of one build on one machine.
 type File struct {
-	// Commit is that of the latest measurement. A part with another one is of an earlier build.
-	Commit string `json:"commit"`
-	Parts  []Part `json:"parts"`
+	Setting
+	Parts []Part `json:"parts"`
 }
 
-// Part is what one part of `make bench` has measured in one sitting.
+// Setting is what figures must share to stand on one page.
+type Setting struct {
+	Commit  string  `json:"commit"` // the last one that changed the broker
+	Machine Machine `json:"machine"`
+}
+
+// Part is what one part of `make bench` has measured.
 type Part struct {
 	Name     string            `json:"name"`
-	Commit   string            `json:"commit"` // the last one that changed the broker
-	Date     string            `json:"date"`   // YYYY-MM-DD in UTC
 	Runs     int               `json:"runs"`
-	Idle     bool              `json:"idle"`              // the machine did no other work
-	Seconds  int               `json:"seconds,omitempty"` // that the part took
-	Note     string            `json:"note,omitempty"`    // the source of figures that `make bench` did not write
-	Machine  Machine           `json:"machine"`
+	Seconds  int               `json:"seconds"`  // that the part took
 	Versions map[string]string `json:"versions"` // by program
 	Cells    []Cell            `json:"cells"`
 }
@@ -131,14 +132,22 @@ func (f *File) Part(name string) *Part {
 	return nil
 }
 
-// Put adds a part that was just measured, or replaces the one with its name.
-func (f *File) Put(part Part) {
-	f.Commit = part.Commit
+// ErrOtherSetting says that a part does not belong with those of a data file.
+var ErrOtherSetting = errors.New("the saved figures are of another build or machine")
+
+// Put adds a part that was measured in a setting, or replaces the one with its name. It returns ErrOtherSetting if that
+// is not the file's setting.
+func (f *File) Put(part Part, in Setting) error {
+	if in != f.Setting {
+		return ErrOtherSetting
+	}
+
 	if old := f.Part(part.Name); old != nil {
 		*old = part
-		return
+	} else {
+		f.Parts = append(f.Parts, part)
 	}
-	f.Parts = append(f.Parts, part)
+	return nil
 }
 
 // Rows returns the titles of the scenarios, in the order in which they were measured.

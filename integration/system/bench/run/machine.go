@@ -36,11 +36,14 @@ var brokerSources = []string{
 
 // checkConditions returns when figures may be saved: the broker is that of a commit, its syncs reach a disk, and the
 // machine is idle.
-func checkConditions(ctx context.Context, m results.Machine) error {
+func checkConditions(ctx context.Context, setting results.Setting) error {
+	if setting.Commit == "" || runtime.GOOS != "linux" {
+		return errors.New("saving figures needs Linux and a Git checkout")
+	}
 	if changed := output("git", append([]string{"status", "--porcelain", "--"}, brokerSources...)...); changed != "" {
 		return fmt.Errorf("the broker has changes that are not committed:\n%s", changed)
 	}
-	if m.FileSystem == "tmpfs" {
+	if setting.Machine.FileSystem == "tmpfs" {
 		return fmt.Errorf("%s is in memory; set TMPDIR to a directory on a disk", os.TempDir())
 	}
 
@@ -111,21 +114,22 @@ func sumTicks(fields []string, indexes ...int) (sum time.Duration) {
 	return sum
 }
 
-// describe fills in the commit, the machine and the versions of the programs that a command line uses.
-func describe(p *results.Part, argv []string) error {
-	p.Commit = output("git", append([]string{"log", "-1", "--abbrev=8", "--format=%h", "--"}, brokerSources...)...)
-	if p.Commit == "" || runtime.GOOS != "linux" {
-		return errors.New("saving figures needs Linux and a Git checkout")
+// currentSetting returns the commit of the broker, and describes this machine.
+func currentSetting() results.Setting {
+	return results.Setting{
+		Commit: output("git", append([]string{"log", "-1", "--abbrev=8", "--format=%h", "--"}, brokerSources...)...),
+		Machine: results.Machine{
+			CPU:        cmp.Or(find(`model name\s*: (.*)`, read("/proc/cpuinfo")), runtime.GOARCH),
+			Cores:      runtime.NumCPU(),
+			MemoryGiB:  int((number(find(`MemTotal:\s*(\d+)`, read("/proc/meminfo"))) + 1<<20 - 1) >> 20),
+			System:     "Linux " + find(`^(\d+\.\d+)`, read("/proc/sys/kernel/osrelease")),
+			FileSystem: fileSystem(os.TempDir()),
+		},
 	}
+}
 
-	p.Machine = results.Machine{
-		CPU:        cmp.Or(find(`model name\s*: (.*)`, read("/proc/cpuinfo")), runtime.GOARCH),
-		Cores:      runtime.NumCPU(),
-		MemoryGiB:  int((number(find(`MemTotal:\s*(\d+)`, read("/proc/meminfo"))) + 1<<20 - 1) >> 20),
-		System:     "Linux " + find(`^(\d+\.\d+)`, read("/proc/sys/kernel/osrelease")),
-		FileSystem: fileSystem(os.TempDir()),
-	}
-
+// addVersions fills in the versions of the programs that a command line uses.
+func addVersions(p *results.Part, argv []string) {
 	p.Versions = map[string]string{"Go": strings.TrimPrefix(runtime.Version(), "go")}
 	installed := func(flag, files, version string) string {
 		i := slices.Index(argv, flag)
@@ -146,7 +150,6 @@ func describe(p *results.Part, argv []string) error {
 			p.Versions[program] = version
 		}
 	}
-	return nil
 }
 
 // fileSystem returns the type of the file system that holds a directory, and for ext4 whether it has a journal.

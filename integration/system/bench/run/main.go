@@ -1,9 +1,10 @@
-// Command run is `make bench`. It measures the parts that it is asked for, one after the other, saves each in the
-// data file as soon as it has ended, and writes the figures of the pages from that file. It runs in the root of the
-// repository.
+// Command run is `make bench`. It measures the parts that it is asked for, one after the other, and saves each in the
+// data file as soon as it has ended. Once that file has all parts, it writes the figures of the pages. It runs in the root
+// of the repository.
 //
-// Only a part that ran with its own flags, against the peers, on an idle machine is saved there. A trial
-// takes the same steps in a copy of the pages, and any other run only prints its figures.
+// A run of all parts begins a new data file. A run of some adds to the file if the build and the machine are the same.
+// Only a part that ran with its own flags, against the peers, on an idle machine is saved. A trial takes the same steps
+// in a copy of the pages, and any other run only prints its figures.
 package main
 
 import (
@@ -14,6 +15,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -21,6 +23,9 @@ import (
 	"github.com/trivium-mq/trivium/integration/system/bench/page"
 	"github.com/trivium-mq/trivium/integration/system/bench/results"
 )
+
+// fullRuns is the least number of runs whose figures are saved.
+const fullRuns = 3
 
 var errBecameBusy = errors.New("the machine became busy, so the figures are not saved")
 
@@ -33,6 +38,8 @@ type session struct {
 	args     []string // further flags of each part
 
 	root     string // holds the data file and the pages
+	setting  results.Setting
+	file     *results.File // takes the figures; nil if they are only printed
 	prepared map[*need][]string
 }
 
@@ -42,7 +49,7 @@ func main() {
 		"parts, separated by commas; empty selects those of the page, and \"none\" only writes the pages")
 	flag.StringVar(&s.binary, "bin", "bin/trivium", "the build to measure")
 	flag.StringVar(&s.baseline, "baseline", "", "another build, which takes the place of the peers")
-	flag.IntVar(&s.runs, "runs", page.FullRuns, "runs of each broker in each scenario")
+	flag.IntVar(&s.runs, "runs", fullRuns, "runs of each broker in each scenario")
 	flag.BoolVar(&s.trial, "trial", false, "run tiny loads, also on a busy machine, and write to a temporary directory")
 	flag.Parse()
 	s.args = flag.Args()
@@ -75,6 +82,10 @@ func (s *session) run(ctx context.Context, only string) error {
 		return page.Write(s.root)
 	}
 
+	if err := s.openFile(only == ""); err != nil {
+		return err
+	}
+
 	var failed []string
 	for _, p := range chosen {
 		if ctx.Err() != nil {
@@ -97,11 +108,56 @@ func (s *session) run(ctx context.Context, only string) error {
 		return fmt.Errorf("%d of %d parts have failed or were not run; repeat them with ONLY=%s",
 			len(failed), len(chosen), strings.Join(failed, ","))
 	}
+	if slices.ContainsFunc(chosen, s.saves) {
+		return s.writePages()
+	}
 	return nil
 }
 
+// openFile decides which data file takes the figures, if any does.
+func (s *session) openFile(isComplete bool) error {
+	isUsualRun := s.baseline == "" && len(s.args) == 0 && (s.runs >= fullRuns || s.trial)
+	if !isUsualRun {
+		return nil
+	}
+
+	s.setting = currentSetting()
+	if isComplete {
+		s.file = &results.File{Setting: s.setting}
+		return nil
+	}
+
+	file, err := results.Load(s.root)
+	if err != nil {
+		return err
+	}
+	if s.trial {
+		s.setting = file.Setting // a trial's pages only show how its figures would look
+	}
+	if file.Setting != s.setting {
+		fmt.Printf("These figures are only printed, because %v. A run of all parts replaces those.\n", results.ErrOtherSetting)
+		return nil
+	}
+	s.file = file
+	return nil
+}
+
+// writePages writes the pages, unless the data file lacks a part.
+func (s *session) writePages() error {
+	var missing []string
+	for _, p := range parts {
+		if p.onPage() && s.file.Part(p.name) == nil {
+			missing = append(missing, p.name)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("the pages need more parts; measure them with ONLY=%s", strings.Join(missing, ","))
+	}
+	return page.Write(s.root)
+}
+
 // saves reports whether the figures of a part go to the data file below s.root.
-func (s *session) saves(p part) bool { return p.onPage() && s.baseline == "" && len(s.args) == 0 }
+func (s *session) saves(p part) bool { return p.onPage() && s.file != nil }
 
 func (s *session) runPart(ctx context.Context, p part) error {
 	argv, err := s.command(ctx, p)
@@ -109,15 +165,11 @@ func (s *session) runPart(ctx context.Context, p part) error {
 		return err
 	}
 
-	measured := results.Part{Name: p.name, Runs: s.runs, Date: time.Now().UTC().Format(time.DateOnly)}
-	if s.saves(p) {
-		if err := describe(&measured, argv); err != nil {
-			return err
-		}
-	}
+	measured := results.Part{Name: p.name, Runs: s.runs}
+	addVersions(&measured, argv)
 	strict := s.saves(p) && !s.trial
 	if strict {
-		if err := checkConditions(ctx, measured.Machine); err != nil {
+		if err := checkConditions(ctx, s.setting); err != nil {
 			return err
 		}
 	}
@@ -126,7 +178,7 @@ func (s *session) runPart(ctx context.Context, p part) error {
 	measured.Cells, err = s.measure(ctx, p, argv)
 	took := time.Since(begin)
 	others := (cpuOfOthers() - othersBefore).Seconds() / took.Seconds()
-	measured.Seconds, measured.Idle = int(took.Seconds()), others <= idleCores
+	measured.Seconds = int(took.Seconds())
 
 	fmt.Print(page.Summary(&measured))
 	fmt.Printf("%s took %v. Other processes used %.0f %% of a core.\n", p.name, took.Round(time.Second), 100*others)
@@ -135,25 +187,20 @@ func (s *session) runPart(ctx context.Context, p part) error {
 		return err
 	case len(measured.Cells) == 0:
 		return errors.New("it has reported no figures")
-	case strict && !measured.Idle:
+	case strict && others > idleCores:
 		return errBecameBusy
 	}
 	return s.save(measured)
 }
 
 func (s *session) save(measured results.Part) error {
-	file, err := results.Load(s.root)
-	if err != nil {
+	if err := s.file.Put(measured, s.setting); err != nil {
 		return err
 	}
-	file.Put(measured)
-	if err := file.Save(s.root); err != nil {
+	if err := s.file.Save(s.root); err != nil {
 		return err
 	}
 
-	if err := page.Write(s.root); err != nil {
-		return fmt.Errorf("its figures are saved, but the pages are not written: %w", err)
-	}
 	fmt.Printf("%s is saved in %s.\n", measured.Name, filepath.Join(s.root, results.Path))
 	return nil
 }

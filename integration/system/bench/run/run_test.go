@@ -1,14 +1,14 @@
 package main
 
 import (
+	"errors"
 	"os"
-	"slices"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/system/bench/page"
 	"github.com/trivium-mq/trivium/integration/system/bench/results"
 )
 
@@ -36,17 +36,13 @@ func TestDefaultRunHasEachPartOfTheDataFile(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	measured := 0
 	for _, p := range chosen {
-		if file.Part(p.name) != nil {
-			measured++
-		} else if !slices.Contains(page.MayBeMissing, p.name) {
+		if file.Part(p.name) == nil {
 			t.Errorf("got no figures of the part %s in %s", p.name, results.Path)
 		}
 	}
-
-	if len(file.Parts) != measured {
-		t.Errorf("got %d parts in %s, want %d", len(file.Parts), results.Path, measured)
+	if len(file.Parts) != len(chosen) {
+		t.Errorf("got %d parts in %s, want %d", len(file.Parts), results.Path, len(chosen))
 	}
 }
 
@@ -62,20 +58,37 @@ func TestPageNamesEachPart(t *testing.T) {
 	}
 }
 
-func TestOnlyUnchangedPartsOfThePageAreSaved(t *testing.T) {
+func TestOnlyUsualRunsOfOneBuildAreSaved(t *testing.T) {
 	onPage, other := parts[0], parts[len(parts)-1]
+	thisBuild, otherBuild := currentSetting(), results.Setting{Commit: "other"}
 	for _, c := range []struct {
-		s    session
-		p    part
-		want bool
+		name       string
+		s          session
+		p          part
+		saved      results.Setting
+		isComplete bool
+		want       bool
 	}{
-		{session{}, onPage, true},
-		{session{}, other, false},
-		{session{baseline: "old"}, onPage, false},
-		{session{args: []string{"-seconds", "1"}}, onPage, false},
+		{"a part of the saved build", session{runs: 3}, onPage, thisBuild, false, true},
+		{"a part of another build", session{runs: 3}, onPage, otherBuild, false, false},
+		{"all parts of another build", session{runs: 3}, onPage, otherBuild, true, true},
+		{"a part that is not on the page", session{runs: 3}, other, thisBuild, false, false},
+		{"too few runs", session{runs: 2}, onPage, thisBuild, true, false},
+		{"a baseline", session{runs: 3, baseline: "old"}, onPage, thisBuild, true, false},
+		{"other flags", session{runs: 3, args: []string{"-seconds", "1"}}, onPage, thisBuild, true, false},
 	} {
+		c.s.root = t.TempDir()
+		file := results.File{Setting: c.saved, Parts: []results.Part{{Name: "saved"}}}
+		err := os.MkdirAll(filepath.Join(c.s.root, filepath.Dir(results.Path)), 0o755)
+		if err = errors.Join(err, file.Save(c.s.root), c.s.openFile(c.isComplete)); err != nil {
+			t.Fatal(err)
+		}
+
 		if got := c.s.saves(c.p); got != c.want {
-			t.Errorf("%+v saves %s: got %v, want %v", c.s, c.p.name, got, c.want)
+			t.Errorf("%s is saved: got %v, want %v", c.name, got, c.want)
+		}
+		if c.want && c.isComplete == (c.s.file.Part("saved") != nil) {
+			t.Errorf("%s: got the parts %v; only a run of all parts must begin anew", c.name, c.s.file.Parts)
 		}
 	}
 }
