@@ -64,8 +64,8 @@ func (r *renderer) machine() string {
 		}
 	}
 
-	return fmt.Sprintf("All tables in which `make bench` writes the figures are of one build, which the data file names, on one machine.\n"+
-		"It has %s.\nThe versions are %s.\n",
+	return fmt.Sprintf("`make bench` has measured one build, whose commit is in the data file, on one machine.\n"+
+		"That machine has %s.\nThe versions are %s.\n",
 		describeMachine(r.file.Machine), strings.Join(slices.Sorted(maps.Keys(versions)), ", "))
 }
 

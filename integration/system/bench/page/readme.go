@@ -17,7 +17,7 @@ type headline struct {
 
 const (
 	quorumQueue   = "RabbitMQ, quorum queue"
-	allThreePeers = "All three and a bridge"
+	allThreePeers = "Mosquitto, RabbitMQ, Kafka and a bridge"
 )
 
 var headlineRows = []headline{
@@ -34,7 +34,7 @@ var headlineRows = []headline{
 
 // headlines returns the README's table.
 func (r *renderer) headlines() string {
-	t := table{{"Scenario", results.Trivium, "Peer", "The peer is"}}
+	t := table{{"Scenario", results.Trivium, "Peer", "Which peer"}}
 	for _, h := range headlineRows {
 		cell := func(broker string) string {
 			return value(h.figure, r.median(h.part, h.row, broker, h.figure)) + " " + h.unit

@@ -65,7 +65,7 @@ var parts = []part{
 		args:  []string{"-only", "default buffer, 100 B|over TLS, 1 KiB"},
 	},
 	{name: "replay", minutes: 1, benchmark: "Replay"},
-	{name: "repair", minutes: 7.5, benchmark: "Repair", trial: "-repair-messages 10000"},
+	{name: "repair", minutes: 5.5, benchmark: "Repair", trial: "-repair-messages 10000"},
 	{name: "cluster", minutes: 1.7, benchmark: "PeerClusters", needs: []*need{rabbitMQ}, args: []string{"-only", "^AMQP"}},
 	{
 		name:      "kafka-cluster",
