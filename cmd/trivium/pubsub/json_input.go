@@ -104,7 +104,8 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// advanceTo moves on to an offset, and returns the text that it has passed. That is valid until the next call of a method.
+// advanceTo skips the input up to an offset, and counts its lines. It returns the skipped bytes, which are valid until
+// the next call of a method.
 func (c *lineCounter) advanceTo(offset int64) []byte {
 	passed := c.ahead.Next(int(max(offset-c.offset, 0)))
 	c.line += bytes.Count(passed, []byte("\n"))

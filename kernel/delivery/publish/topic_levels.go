@@ -11,7 +11,7 @@ import (
 const DefaultTopicLevels = 200
 
 // CheckLevels returns CodeLimit if an MQTT topic name has too many levels for a new message. The time to match a name
-// grows with its levels times the wildcards of a binding. Dots count like slashes, because a binding's words end at both.
+// grows with its levels times the wildcards of a binding. Dots count as separators too, because AMQP bindings split at them.
 func (s *Service) CheckLevels(name string) error {
 	limit := s.cfg.TopicLevels
 	if len(name) < limit || strings.Count(name, "/")+strings.Count(name, ".") < limit {

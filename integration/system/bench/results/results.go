@@ -132,7 +132,7 @@ func (f *File) Part(name string) *Part {
 	return nil
 }
 
-// ErrOtherSetting says that a part does not belong with those of a data file.
+// ErrOtherSetting says that a benchmark ran with another build, or on another machine, than those in the data file.
 var ErrOtherSetting = errors.New("the saved figures are of another build or machine")
 
 // Put adds a part that was measured in a setting, or replaces the one with its name. It returns ErrOtherSetting if that

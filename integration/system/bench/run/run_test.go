@@ -88,7 +88,7 @@ func TestOnlyUsualRunsOfOneBuildAreSaved(t *testing.T) {
 			t.Errorf("%s is saved: got %v, want %v", c.name, got, c.want)
 		}
 		if c.want && c.isComplete == (c.s.file.Part("saved") != nil) {
-			t.Errorf("%s: got the parts %v; only a run of all parts must begin anew", c.name, c.s.file.Parts)
+			t.Errorf("%s: got the parts %v; only a run of all parts must replace the saved ones", c.name, c.s.file.Parts)
 		}
 	}
 }
