@@ -138,9 +138,10 @@ func (c *Client) ended(process uint32) bool {
 // Append returns a refusal as its error, whereas a queued append passes it to the Completion.
 func (c *Client) Direct(loc kernel.Location) bool { return c.group(loc).directLeader() != nil }
 
-// Ops returns a client for the other operations of the group at loc. The leader runs them after
-// the acks that this node's consumers have passed to it. An exclusive consumer that a leader change
-// cancels is told before a later operation returns.
+// Ops returns a client for all operations of the group at loc other than appending and consuming.
+// An operation is ordered after what this node's consumers have done: the leader first applies the
+// acks that they have already sent. If a change of leader has cancelled an exclusive consumer of this
+// node, that consumer is told so before the operation returns.
 func (c *Client) Ops(loc kernel.Location) datagrouppb.GroupClient {
 	return datagrouppb.NewGroupClient(opsConn{c.cfg.Router.At(loc), c.group(loc)})
 }

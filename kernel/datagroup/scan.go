@@ -30,7 +30,7 @@ type Scan struct {
 	Next int64
 	// End is exclusive, and must not exceed the last stable offset.
 	End int64
-	// Uncached is as in LogRead.
+	// Uncached keeps the scanned records out of this node's cache.
 	Uncached bool
 	// Proceed is called after each read, even if that had no committed records, and ends the scan
 	// by returning false. It may be nil.

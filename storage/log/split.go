@@ -12,8 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// SegmentsOf divides the segments by whether they hold live records of the given partitions. A segment
-// that is unused never holds any later. The log must be Complete. Writer only.
+// SegmentsOf returns the segments that hold live records of the given partitions, and the IDs of all
+// other segments. A segment that it reports as unused never gets such records later. The log must be
+// Complete. Only the log's writer may call it.
 func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint64) {
 	holds := make(map[uint64]bool)
 	spanned := make(map[*runIndex]memberSet)

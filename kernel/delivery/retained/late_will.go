@@ -48,7 +48,8 @@ type LateWill struct {
 	SetAt      int64               // Unix milliseconds
 }
 
-// Mark returns a shallow copy of the will's record, whose write the leader refuses after a newer status.
+// Mark returns a shallow copy of the will's record, with headers that identify it as a late will.
+// The leader refuses to store such a record if a later connection has retained its status on the topic.
 func (w LateWill) Mark(r *kernel.Record) *kernel.Record {
 	r = withNumber(r, headerWillConnection, uint64(w.Connection))
 	return withNumber(r, headerWillSetAt, uint64(w.SetAt))

@@ -114,7 +114,8 @@ func (n *Need) ruleAccess() string {
 	return n.Operation.String()
 }
 
-// EntryAdvice is Advice for a refusal by Directory.Enter.
+// EntryAdvice tells an operator how to admit a client that has logged in correctly, but that
+// Directory.Enter has kept out of a tenant.
 func (d Decision) EntryAdvice(id kernel.Identity) string {
 	const accepted = "The credentials are right, but "
 	switch {
