@@ -122,8 +122,8 @@ func TestLossIsNotAcceptedDuringAnOutage(t *testing.T) {
 	wait.Above(t, "the report of the loss", 0, func() int { return len(x.g.Losses().List()) })
 
 	x.store.SetUnavailable(true)
-	if _, err := x.g.Losses().Accept(soon(t)); kernel.CodeOf(err) != kernel.CodeUnavailable {
-		t.Errorf("Accept gives %v, want CodeUnavailable", err)
+	if _, err := x.g.Losses().Accept(soon(t)); kernel.CodeOf(err) != kernel.CodePrecondition {
+		t.Errorf("Accept gives %v, want CodePrecondition, which the caller does not retry", err)
 	}
 	checkNothingDiscarded(t, x.g)
 }
