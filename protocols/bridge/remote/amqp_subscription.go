@@ -11,22 +11,18 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // AMQP 0-9-1 has no credit: each acknowledgement lets the broker deliver another message, and a consumer's prefetch
-// count is fixed. A source that must take fewer messages therefore replaces its consumer. The channel stays open, so the
-// broker counts no redelivery. Even a source that should take nothing keeps a consumer, with a prefetch count of 1,
-// because a policy that it cannot see may delete an unused queue with its messages.
+// count is fixed. A source that must take fewer messages therefore cancels its consumer, and subscribes again when it
+// has settled the messages that it holds. The channel stays open, so the broker counts no redelivery. While the source
+// takes nothing, an idleConsumer keeps the queue in use.
 
 const (
 	// keptWindow is the minimum prefetch count of a consumer that cannot be cancelled, because its queue might be
 	// deleted without a consumer.
 	keptWindow = 16
-	// maxHeldFailures is the number of failed deliveries from which a source no longer holds a message just to keep its
-	// queue in use. It is half of the default delivery limit of RabbitMQ.
-	maxHeldFailures = 10
 	// A source that polls pauses for minPollPause when it gets nothing, doubling up to maxPollPause.
 	minPollPause = time.Millisecond
 	maxPollPause = 250 * time.Millisecond
@@ -128,78 +124,57 @@ func (s *amqpSource) accept(d *amqp091.Delivery) {
 	s.buffer.add(s.message(d), 0)
 }
 
-// Limit implements shovel.Limited. A new consumer gets a prefetch count of half of the room, so that small changes of n
-// do not require another consumer.
+// Limit implements shovel.Limited.
 func (s *amqpSource) Limit(ctx context.Context, n int) error {
 	defer s.conn.interruptAfter(ctx)()
-	held := int(s.unsettled.Load())
-	if n == 0 && held > 0 && s.channel.IsClosed() {
-		s.keepInUse.Do(func() { go s.holdOneMessage() })
+	err := s.resubscribe(n)
+	s.idle.want(n == 0 && s.needsIdleConsumer())
+	return err
+}
+
+// resubscribe cancels a consumer whose prefetch count does not suit n, or starts one. A new consumer gets a prefetch
+// count of half of n, so that small changes of n do not require another consumer.
+func (s *amqpSource) resubscribe(n int) error {
+	sub := s.current
+	if sub != nil && isClosed(sub.asked) && sub.cancelled.Load() && s.unsettled.Load() == 0 {
+		s.current, sub = nil, nil
 	}
 
-	if sub := s.current; sub != nil {
-		wider := s.windowFor(n - held)
-		isTooWide := max(n, s.windowFor(0)) < sub.window || (s.polls && n == 0)
-		isTooNarrow := wider >= min(2*sub.window, s.prefetch) && wider > sub.window
+	window := min(max(n/2, 1), s.prefetch)
+	if sub != nil {
+		isTooWide := n < sub.window
+		isTooNarrow := window >= min(2*sub.window, s.prefetch) && window > sub.window
 		if sub.asked == nil && (isTooWide || isTooNarrow) {
 			s.cancel(sub)
 		}
-
-		// While the buffer is full, the answer to a new consumer could not be read.
-		hasEnded := isClosed(sub.asked) && sub.cancelled.Load()
-		if !hasEnded || isClosed(s.buffer.full()) {
-			return nil
-		}
-		s.current = nil
+		return nil
 	}
 
-	window := s.windowFor(n - int(s.unsettled.Load()))
 	if window < s.prefetch || n == 0 {
 		s.probe()
 	}
 	if s.lifetime != lasting && s.lifetime != unknown {
 		window = min(max(window, keptWindow), s.prefetch)
 	}
-	if n == 0 && (s.polls || s.lifetime == autoDelete) { // such a queue is safe until it has had a consumer
+	if n == 0 && s.lifetime != expiring {
 		return nil
 	}
 	return s.subscribe(window)
 }
 
-// windowFor returns the prefetch count of a consumer that may take room more messages.
-func (s *amqpSource) windowFor(room int) int { return min(max(room/2, 1), s.prefetch) }
-
-// holdOneMessage keeps the queue in use after the broker has closed the source's channel while the target is full, as
-// RabbitMQ does after its consumer timeout. It consumes one message on a new channel, never acknowledges it, and repeats
-// that after each timeout. Each timeout counts as a failed delivery, so it stops before the message reaches the default
-// delivery limit, and as soon as the broker has given a message up at a lower one. It ends at the latest when the connection closes.
-func (s *amqpSource) holdOneMessage() {
-	for failures := int64(0); failures < maxHeldFailures; {
-		received := false
-		earlierFailures := failures
-		err := s.conn.withChannel(func(ch *amqp091.Channel) error {
-			if err := ch.Qos(1, 0, false); err != nil {
-				return err
-			}
-			deliveries, err := ch.Consume(s.queue, s.name+".idle", false, false, false, false, s.arguments)
-			if err != nil {
-				return err
-			}
-
-			for d := range deliveries {
-				failures, _ = d.Headers[amqpmessage.HeaderDeliveryCount].(int64)
-				if isNextMessage := failures < earlierFailures; isNextMessage {
-					return nil
-				}
-				received = true
-			}
-			return nil
-		})
-		if err != nil || !received {
-			return
-		}
+// needsIdleConsumer reports whether the source has no consumer, and an idle one can do no harm.
+func (s *amqpSource) needsIdleConsumer() bool {
+	switch {
+	case s.polls: // the shovel is meant to be no consumer
+		return false
+	case s.current != nil:
+		return isClosed(s.current.ended)
 	}
+	return s.lifetime != autoDelete // such a queue is safe until it has had a consumer
 }
+
+// Unused implements shovel.Expiring.
+func (s *amqpSource) Unused() error { return s.idle.failure() }
 
 // cancel ends a subscription unless the queue might be deleted without its consumer. It does not wait while the buffer
 // is full, because the broker's answers are then behind its messages.

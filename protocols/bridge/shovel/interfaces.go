@@ -61,6 +61,13 @@ type Limited interface {
 	Limit(ctx context.Context, n int) error
 }
 
+// Expiring is a Limited source whose queue the other broker may delete while it has no consumer.
+type Expiring interface {
+	Limited
+	// Unused returns why the source cannot keep its queue in use while its limit is 0, or nil if it does or need not.
+	Unused() error
+}
+
 // Resume is what a shovel has stored about its source. It is zero at first.
 type Resume struct {
 	// Position is the stored Log.Position. It must not be modified.

@@ -2,6 +2,7 @@ package shovel
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"time"
 
@@ -87,12 +88,25 @@ func (p *pacedSource) report(full error) error {
 		p.full.Reset()
 	}
 	if lag != 0 {
-		p.t.block(full)
+		p.t.block(p.withRiskOfExpiry(full))
 	} else if p.blocked {
 		p.t.resume()
 	}
 	p.blocked = lag != 0
 	return nil
+}
+
+// withRiskOfExpiry adds to the reason why the target is full that the source's queue counts as unused, if that is so.
+func (p *pacedSource) withRiskOfExpiry(full error) error {
+	source, ok := p.Limited.(Expiring)
+	if !ok {
+		return full
+	}
+	if reason := source.Unused(); reason != nil {
+		return fmt.Errorf("%w; meanwhile a policy can expire the source queue, because the shovel fails to keep it in use: %s",
+			full, reason.Error())
+	}
+	return full
 }
 
 // Settle implements Source. The limit comes first, because each acknowledgement lets the source
