@@ -150,18 +150,32 @@ func (rep *Replica) publishWithKV(p publication, puts []kernel.KV) error {
 		return errTooLarge
 	}
 
-	if err := rep.kv.DB.CheckSpace(size); err != nil {
-		// CodeUnavailable would queue this append and all later ones for another leader.
-		rep.disk.check()
-		if rep.disk.refuses() {
-			rep.metrics.Refused.Add(1)
-			return errLowDisk
-		}
-		return kernel.NewError(kernel.CodeLimit, "%v", err)
+	if err := rep.checkKVSpace(size); err != nil {
+		return err
 	}
 
 	p.command = fsm.PutCommand(puts)
 	return rep.publish(&p)
+}
+
+// checkKVSpace refuses a publish whose KV writes of size bytes do not fit on the disk. It never returns CodeUnavailable,
+// which would queue this append and all later ones for another leader.
+func (rep *Replica) checkKVSpace(size int) error {
+	if rep.kv.DB.CheckSpace(size) == nil {
+		return nil
+	}
+
+	rep.disk.check()
+	if rep.disk.refuses() {
+		rep.metrics.Refused.Add(1)
+		return errLowDisk
+	}
+
+	// The disk may not be low because space has been freed since the first check.
+	if err := rep.kv.DB.CheckSpace(size); err != nil {
+		return kernel.NewError(kernel.CodeLimit, "%v", err)
+	}
+	return nil
 }
 
 // putSize checks the keys of KV writes and returns their bytes.

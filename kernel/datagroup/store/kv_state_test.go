@@ -218,6 +218,29 @@ func TestFullDiskDoesNotStallOperationsBehindKVWrite(t *testing.T) {
 	published.wait(t, 1) // fails after a second outcome
 }
 
+func TestKVWriteIsNotRefusedWhenSpaceHasJustBeenFreed(t *testing.T) {
+	var isFullOnce atomic.Bool
+	store, err := kv.Open(t.TempDir(), func() (int64, error) {
+		if isFullOnce.Swap(false) {
+			return 0, nil
+		}
+		return 1 << 40, nil
+	})
+	must(t, err)
+	defer store.Close()
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.kv = store
+	g := n.open()
+	defer n.close(g)
+	parts, _ := queue(t, g, 1, 1, kernel.Retention{})
+	puts, published := []kernel.KV{{Key: []byte("k"), Value: []byte("1")}}, newAnswers()
+
+	isFullOnce.Store(true)
+	must(t, g.AppendWithKV(g.Targets(parts...), numbered(0), puts, kernel.IdempotencyKey{}, published, 1))
+
+	must(t, published.wait(t, 1)[1].Err)
+}
+
 // stalledWrites holds up the writes of a KV store, as a compaction may.
 type stalledWrites struct {
 	stall   atomic.Pointer[chan struct{}] // the next write waits until it is closed
