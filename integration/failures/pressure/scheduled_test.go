@@ -80,7 +80,8 @@ func TestWorkersEndTheAlarmOfScheduledJobs(t *testing.T) {
 	slow.Skip(t)
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
-			const jobs, delay = 128, time.Minute
+			// The problems blame a backlog only if the node has more than half of the 352 MiB that are in use at the alarm.
+			const jobs, delay = 184, time.Minute
 			s := startSmallNodes(t, nodes)
 			p, deliveries := newProducer(t, s.Addresses), declareJobs(t, newProducer(t, s.Addresses))
 			delayed := amqp.Table{"x-delayed-type": "fanout"}
