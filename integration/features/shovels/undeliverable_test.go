@@ -210,7 +210,7 @@ func TestRecordThatKafkaRefusesIsDeadLettered(t *testing.T) {
 }
 
 // A policy can make any queue expire, and a shovel cannot see policies.
-func TestFullTargetLeavesEveryRemoteQueueAConsumerWithOneMessage(t *testing.T) {
+func TestFullTargetLeavesEveryRemoteQueueAConsumerWithoutMessages(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
 	const room, count = 10, 100
@@ -223,29 +223,34 @@ func TestFullTargetLeavesEveryRemoteQueueAConsumerWithOneMessage(t *testing.T) {
 		name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-queue": to})
 		a.awaitState(name, "blocked")
 
-		wait.Value(t, "the source has a consumer that holds next to nothing", func() amqp.Queue {
+		wait.Value(t, "the source has a consumer that holds nothing", func() amqp.Queue {
 			q, err := c.QueueDeclarePassive(from, true, false, false, false, nil)
 			harness.Must(t, err)
 			return q
 		}, func(q amqp.Queue) bool {
-			return q.Consumers == 1 && q.Messages < count-room && q.Messages >= count-room-3
+			return q.Consumers == 1 && q.Messages == count-room
 		})
 		c.expectSequence(to, count, nil)
 		a.Must(t, "DELETE", statusPath(name), nil)
 	}
 }
 
+// The shovel keeps its ordinary consumer at a queue with x-expires, and so holds the messages that do not fit.
 func TestRemoteQueueStaysInUseAfterAConsumerTimeout(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
-	from, to := c.queue(amqp.Table{"x-queue-type": "quorum", "x-consumer-timeout": 1000}), c.queue(rejectsAfter2)
+	from := c.queue(amqp.Table{"x-queue-type": "quorum", "x-expires": 3600000, "x-consumer-timeout": 1000})
+	to := c.queue(rejectsAfter2)
 	c.publish("", from, five...)
 	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-queue": to})
+	a.awaitState(name, "blocked")
 
-	wait.Contains(wait.Within(t, 3*harness.Timeout), "the source has a consumer again", ".idle", func() string {
-		return a.Must(t, "GET", "queues/%2F/"+from, nil)
-	})
+	wait.Value(wait.Within(t, 3*harness.Timeout), "the source has its messages and a consumer again", func() amqp.Queue {
+		q, err := c.QueueDeclarePassive(from, true, false, false, false, nil)
+		harness.Must(t, err)
+		return q
+	}, func(q amqp.Queue) bool { return q.Consumers == 1 && q.Messages == 3 })
 
 	c.expectBodies(to, five)
 	a.Must(t, "DELETE", statusPath(name), nil)
