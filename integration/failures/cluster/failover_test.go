@@ -136,9 +136,13 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 	other := a.Without(n)[0]
 	_, err = a.Cluster.NextLeader(n, clustertest.DrainTime)
 	harness.Must(t, err)
-	if _, err := clustertest.OpenAMQP(t, other, false).Channel.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
-		t.Error("auto-delete queue survived its only consumer")
-	}
+
+	// The node moves its leaders first, and disconnects its clients afterwards.
+	observer := clustertest.OpenAMQP(t, other, false).Channel
+	wait.For(wait.Within(t, clustertest.DrainTime), "the deletion of the auto-delete queue", func() bool {
+		_, err := observer.QueueDeclarePassive("its", true, true, false, false, nil)
+		return err != nil
+	})
 }
 
 // waiter publishes sequentially and records when the pending publish began.
