@@ -80,7 +80,8 @@ func TestWorkersEndTheAlarmOfScheduledJobs(t *testing.T) {
 	slow.Skip(t)
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
-			// The problems blame a backlog only if the node has more than half of the 352 MiB that are in use at the alarm.
+			// At the alarm, 352 MiB of the volume are in use. The status names the jobs as the cause only if the node's
+			// own files take more than half of that, so the test stores more than 176 jobs of 1 MiB.
 			const jobs, delay = 184, time.Minute
 			s := startSmallNodes(t, nodes)
 			p, deliveries := newProducer(t, s.Addresses), declareJobs(t, newProducer(t, s.Addresses))

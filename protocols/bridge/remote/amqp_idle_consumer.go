@@ -44,8 +44,8 @@ type idleConsumer struct {
 	err     error              // why the wanted consumer is missing
 }
 
-// newIdleConsumer returns nil for a broker other than RabbitMQ and Trivium, because it may offer neither kind of
-// consumer without credit.
+// newIdleConsumer returns an idle consumer for the source's queue, which is switched off at first. It returns nil
+// unless the broker is RabbitMQ or Trivium, because other brokers may support neither AMQP 1.0 nor x-credit.
 func newIdleConsumer(s *amqpSource, u *url.URL, shovelName string) *idleConsumer {
 	version, _ := s.conn.Properties["version"].(string)
 	isRabbitMQ := s.conn.Properties["product"] == "RabbitMQ" && !s.conn.isTrivium()
@@ -60,8 +60,8 @@ func newIdleConsumer(s *amqpSource, u *url.URL, shovelName string) *idleConsumer
 	return nil
 }
 
-// want starts or ends the consumer in the background. It must end when the source takes messages again, because a
-// queue with a single active consumer might prefer it to the source's own.
+// want switches the consumer on or off, without waiting for the broker. The caller must switch it off when the shovel
+// consumes again. Otherwise a queue with a single active consumer could keep this one active, and deliver nothing.
 func (c *idleConsumer) want(wanted bool) {
 	if c == nil {
 		return
@@ -107,7 +107,8 @@ func (c *idleConsumer) run(ctx context.Context) {
 	}
 }
 
-// failure returns why the consumer is missing although it is wanted, or nil.
+// failure returns the error of the last attempt to subscribe. It returns nil while the consumer is subscribed or
+// switched off.
 func (c *idleConsumer) failure() error {
 	if c == nil {
 		return nil
@@ -195,7 +196,8 @@ func (c *idleAMQP10) attach(ctx context.Context) (*amqp10.Receiver, error) {
 	return c.session.NewReceiver(ctx, "/queues/"+url.PathEscape(c.queue), &amqp10.ReceiverOptions{Credit: manualCredit})
 }
 
-// connect logs in as the source has done. The caller disconnects after a failure.
+// connect opens an AMQP 1.0 connection and session, with the address and credentials of the shovel's source URI.
+// If it fails, the caller must call disconnect to close the socket.
 func (c *idleAMQP10) connect(ctx context.Context) error {
 	uri, err := amqp091.ParseURI(c.url.String())
 	if err != nil {
@@ -210,7 +212,8 @@ func (c *idleAMQP10) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.socket, err = dialLink(ctx, hostPort(c.url, "5672", "5671"), &c.traffic); err != nil {
+	c.socket, err = dialLink(ctx, hostPort(c.url, "5672", "5671"), &c.traffic)
+	if err != nil {
 		return err
 	}
 

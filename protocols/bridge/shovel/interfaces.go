@@ -64,7 +64,8 @@ type Limited interface {
 // Expiring is a Limited source whose queue the other broker may delete while it has no consumer.
 type Expiring interface {
 	Limited
-	// Unused returns why the source cannot keep its queue in use while its limit is 0, or nil if it does or need not.
+	// Unused returns an error if the queue can expire, because the source has failed to keep a consumer on it while the
+	// target is full. Otherwise it returns nil.
 	Unused() error
 }
 
