@@ -2,6 +2,7 @@ package shovels
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -122,4 +123,39 @@ func TestShovelSaysThatItCannotKeepItsSourceInUse(t *testing.T) {
 	admin.Must(t, "DELETE", "user-limits/single/max-connections", nil)
 	a.await(name, "the end of the warning", func(s status) bool { return s.State == "blocked" && !warns(s) })
 	c.expectBodies(to, five)
+}
+
+// The consumer without credit has a connection of its own, which must log in as the shovel's first connection does.
+func TestWaitingShovelKeepsItsSourceInUseOverTLS(t *testing.T) {
+	t.Parallel()
+	authority := harness.NewAuthority(t)
+	source, secure := harness.StartSecure(t, authority, "--tls-client-auth", "request")
+	admin := guest(t, source.Addresses)
+	admin.Must(t, "PUT", "users/device", object{"password": "secret", "tags": ""})
+	admin.grant("device", ".*")
+
+	cert, key := authority.ClientFiles("device")
+	withPassword := url.Values{"cacertfile": {authority.CA}}
+	withCertificate := url.Values{"cacertfile": {authority.CA}, "certfile": {cert}, "keyfile": {key}, "auth_mechanism": {"external"}}
+	for login, uri := range map[string]string{
+		"password":    "amqps://device:secret@" + secure.AMQP + "?" + withPassword.Encode(),
+		"certificate": "amqps://nobody:wrong@" + secure.AMQP + "?" + withCertificate.Encode(),
+	} {
+		t.Run(login, func(t *testing.T) {
+			a, c, old := guest(t, shared), dial(t, shared), dial(t, source.Addresses)
+			from, to := old.queue(amqp.Table{"x-queue-type": "quorum"}), c.queue(rejectsAfter2)
+			c.publish("", to, "a", "b")
+			old.publish("", from, five...)
+			name := a.shovel(object{"src-uri": uri, "src-queue": from, "dest-queue": to})
+			t.Cleanup(func() { a.Must(t, "DELETE", statusPath(name), nil) })
+
+			a.await(name, "a full target", func(s status) bool { return s.State == "blocked" && s.TargetFull })
+			wait.Value(t, "the source has a consumer that holds nothing", func() amqp.Queue {
+				queue, err := old.QueueDeclarePassive(from, true, false, false, false, nil)
+				harness.Must(t, err)
+				return queue
+			}, func(queue amqp.Queue) bool { return queue.Consumers == 1 && queue.Messages == len(five) })
+			c.expectBodies(to, append([]string{"a", "b"}, five...))
+		})
+	}
 }
