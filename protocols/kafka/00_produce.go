@@ -49,11 +49,15 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	limited := c.throttle.Limited()
 	overRate := limited && !c.awaitTurn(req)
 
+	// One wait covers all topics and the call to the transaction coordinator. On a node with a slow disk each wait can
+	// take several syncs, and a few in a row would outlast the client's timeout.
+	leaseErr := c.awaitLease()
+
 	plain := make([]producedBatch, 0, 16)
 	var transactional []producedBatch
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &call.resp.Topics[i]
-		t, code, denial := c.produceTarget(req, qt)
+		t, code, denial := c.produceTarget(req, qt, leaseErr)
 		if code != 0 {
 			c.recordMissingProduceTarget(qt.Topic, qt.TopicID, code)
 		}
@@ -99,17 +103,21 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 const maxProduceParts = 100_000
 
 // produceTarget returns the topic to produce to, or the error code for all its partitions. denial explains a missing
-// permission to a user who may know the topic, and is otherwise nil.
-func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTopic) (t *kernel.Topic, code int16, denial error) {
+// permission to a user who may know the topic, and is otherwise nil. leaseErr is the result of awaitLease for req.
+func (c *conn) produceTarget(
+	req *kmsg.ProduceRequest,
+	qt *kmsg.ProduceRequestTopic,
+	leaseErr error,
+) (t *kernel.Topic, code int16, denial error) {
 	if req.Acks < -1 || req.Acks > 1 {
 		return nil, kerr.InvalidRequiredAcks.Code, nil
 	}
+	if leaseErr != nil {
+		return nil, topicCode(leaseErr), nil
+	}
 
-	t, code = c.findTopic(req.Version >= 13, qt.TopicID, qt.Topic, func(name string) int16 {
-		err := c.awaitLease()
-		if err == nil {
-			err = c.client.access.AllowOperation(kernel.OpWrite, topology.KindTopic, name)
-		}
+	t, code = c.lookUpTopic(req.Version >= 13, qt.TopicID, qt.Topic, func(name string) int16 {
+		err := c.client.access.AllowOperation(kernel.OpWrite, topology.KindTopic, name)
 		if kernel.CodeOf(err) == kernel.CodeAccessRefused && c.mayDescribe(name) {
 			denial = err
 		}

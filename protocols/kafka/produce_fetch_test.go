@@ -404,6 +404,38 @@ func TestProduceWaitsForLease(t *testing.T) {
 	}
 }
 
+// On a node with a slow disk, each wait for the lease takes several syncs.
+func TestProduceWaitsOnceForTheLeaseOfAllItsTopics(t *testing.T) {
+	n := newFake()
+	addr, _ := start(t, n, nil)
+	p := dial(t, addr)
+	leaseWaits := func() int {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return n.leaseWaits
+	}
+
+	const topicCount = 100
+	var topics []kmsg.ProduceRequestTopic
+	for i := range topicCount {
+		name := fmt.Sprint("t", i)
+		topics = append(topics, produceRequest(13, name, p.createTopic(name, 1), -1, makeBatch("a")).Topics...)
+	}
+
+	for _, version := range []int16{9, 13} { // by name and by ID
+		req := &kmsg.ProduceRequest{Version: version, Acks: -1, Topics: topics}
+		before := leaseWaits()
+		for _, topic := range ask[*kmsg.ProduceResponse](p, req).Topics {
+			if code := topic.Partitions[0].ErrorCode; code != 0 {
+				t.Fatalf("version %d: got error code %d, want 0", version, code)
+			}
+		}
+		if got := leaseWaits() - before; got != 1 {
+			t.Errorf("version %d: got %d waits for the lease, want 1", version, got)
+		}
+	}
+}
+
 // A client holds back for the throttle time after the response (KIP-219), so it would wait twice.
 func TestProduceReportsNoPastWaitAsThrottleTime(t *testing.T) {
 	n := newFake()

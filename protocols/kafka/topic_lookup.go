@@ -41,6 +41,18 @@ func (c *conn) findTopic(
 		if err := c.awaitLease(); err != nil {
 			return nil, topicCode(err)
 		}
+	}
+	return c.lookUpTopic(useID, id, k, authorize)
+}
+
+// lookUpTopic is findTopic for a caller that has awaited the lease.
+func (c *conn) lookUpTopic(
+	useID bool,
+	id kernel.TopicID,
+	k string,
+	authorize func(name string) int16,
+) (t *kernel.Topic, code int16) {
+	if useID {
 		t, ok := c.client.topics.TopicByID(id)
 		if !ok || !isVisible(t) {
 			return nil, kerr.UnknownTopicID.Code

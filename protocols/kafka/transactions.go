@@ -20,6 +20,11 @@ func (c *conn) callCoordinator(call func(context.Context) error) error {
 	if err := c.awaitLease(); err != nil {
 		return err
 	}
+	return c.withLeaderTimeout(call)
+}
+
+// withLeaderTimeout is callCoordinator for a caller that has awaited the lease.
+func (c *conn) withLeaderTimeout(call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(c.drain, leaderWaitTimeout)
 	defer cancel()
 	return call(ctx)
@@ -69,7 +74,7 @@ func (b producedBatch) needsVerification() bool {
 }
 
 // produceInTransaction appends the transactional batches of a request, once the coordinator has
-// confirmed that it will end their transaction in their partitions (KIP-890).
+// confirmed that it will end their transaction in their partitions (KIP-890). The caller has awaited the lease.
 func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall, batches []producedBatch) {
 	refuse := func(b producedBatch, code int16, err error) {
 		call.countDiscarded(b.topic.Name, kernel.Batch(b.request.Records).Count(), err)
@@ -99,7 +104,7 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 		return
 	}
 	var txn datagroup.Transaction
-	err := c.callCoordinator(func(ctx context.Context) (err error) {
+	err := c.withLeaderTimeout(func(ctx context.Context) (err error) {
 		if c.produce.broken.Load() {
 			return errAfterUnknownOutcome
 		}
