@@ -131,16 +131,15 @@ func consumeRest(t *testing.T, b *harness.Broker, h *history) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go consumeAMQP(ctx, b, h)
-	wait.For(wait.Within(t, 60*time.Second), "every confirmed message has been delivered", func() bool {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		for body := range h.confirmed {
-			if _, ok := h.acked[body]; !ok {
-				return false
-			}
-		}
-		return true
-	})
+
+	// The backlog depends on the rounds and on the machine, so the timeout applies to each part of it.
+	const part = 10_000
+	backlog := h.backlog()
+	begun := time.Now()
+	for left := backlog; left > 0; left = h.backlog() {
+		wait.AtMost(t, "confirmed messages that have not been delivered", max(left-part, 0), h.backlog)
+	}
+	t.Logf("the last %d confirmed messages were delivered in %v", backlog, time.Since(begun).Round(time.Second))
 }
 
 func publishMQTT(ctx context.Context, b *harness.Broker, h *history, round int) {

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/seeds"
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
 // history records the client operations on one topic.
@@ -22,6 +23,7 @@ type history struct {
 	mu        sync.Mutex
 	published map[string]bool
 	confirmed map[string]bool
+	waiting   map[string]bool      // confirmed, and not yet delivered
 	acked     map[string]time.Time // when its ack was sent
 	settled   map[string]bool      // acked well before a crash
 	returned  []string             // settled, and delivered again
@@ -34,6 +36,7 @@ func newHistory() *history {
 	return &history{
 		published: map[string]bool{},
 		confirmed: map[string]bool{},
+		waiting:   map[string]bool{},
 		acked:     map[string]time.Time{},
 		settled:   map[string]bool{},
 	}
@@ -49,6 +52,10 @@ func (h *history) confirm(body string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.confirmed[body] = true
+	// A delivery can arrive before its confirm.
+	if h.acked[body].IsZero() {
+		h.waiting[body] = true
+	}
 }
 
 // deliver notes a delivery, and that its ack is about to be sent.
@@ -59,6 +66,14 @@ func (h *history) deliver(body string) {
 		h.returned = append(h.returned, body)
 	}
 	h.acked[body] = time.Now()
+	delete(h.waiting, body)
+}
+
+// backlog returns the number of confirmed messages that have not been delivered.
+func (h *history) backlog() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.waiting)
 }
 
 func (h *history) kill() {
@@ -169,13 +184,13 @@ func readAll(t *testing.T, b *harness.Broker, topic string) map[string]int {
 	c := b.DialKafka(t, kgo.ConsumeTopics(topic))
 
 	end := endOffset(t, c, topic)
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
-	defer cancel()
 	out := map[string]int{}
 	for next := int64(0); next < end; {
+		ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 		f := c.PollFetches(ctx)
-		if ctx.Err() != nil {
-			t.Fatalf("%s: read %d of %d records", topic, next, end)
+		cancel()
+		if f.NumRecords() == 0 {
+			t.Fatalf("%s: read %d of %d records: %v", topic, next, end, f.Err())
 		}
 		f.EachRecord(func(r *kgo.Record) {
 			if r.Offset != next {
