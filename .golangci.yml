@@ -19,6 +19,10 @@ linters:
       # Setting a deadline fails only on a closed connection, which the next read or write reports.
       - linters: [errcheck]
         text: '\.Set(Read|Write)?Deadline` is not checked'
+      # These tests are older than the check of errors that are received from a channel. Add no file.
+      - linters: [errcheck]
+        source: '^\s*(case )?<-\w+:?$'
+        path: '^(integration/operations/serve/serve|kernel/datagroup/leader/exclusive|metasvc/catalog|metasvc/cluster/(cluster|isolate)|storage/raftgroup/syncer)_test\.go$'
 
 issues:
   max-issues-per-linter: 0

@@ -57,8 +57,7 @@ RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node meta
 RACE_EXCLUDED += kernel/datagroup/store/internal/fsm kernel/rules/access sharegroup storage/checkpoint storage/keyfile storage/record storage/segment
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
 RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
-# The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (go.dev/issue/78156).
-RACE_GO = CGO_ENABLED=1 $(if $(filter go1.26%,$(shell $(GO) env GOVERSION)),GOTOOLCHAIN=go1.27.1) $(GO)
+RACE_GO = CGO_ENABLED=1 $(GO)
 
 .PHONY: race race-short
 race: ## all unit tests under the race detector, without the planted bugs; needs a C compiler
@@ -73,6 +72,6 @@ race-short: ## the part of `make race` that CI runs
 
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
-	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
+	$(RACE_GO) build -race -o bin/trivium.race ./cmd/trivium
 	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -short -p 2 -timeout 30m $(addprefix ./integration/,protocols/mqtt protocols/amqp protocols/amqp10 protocols/kafka protocols/stomp protocols/mixed features/shovels features/routes)
 	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO_TEST) -p 1 -timeout 30m ./integration/failures/cluster/... -run '^Test(WaitingMethods|QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'

@@ -1,6 +1,6 @@
 module github.com/trivium-mq/trivium/tools
 
-go 1.26.8
+go 1.27.0
 
 tool (
 	github.com/bufbuild/buf/cmd/buf

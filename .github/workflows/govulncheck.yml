@@ -18,6 +18,6 @@ jobs:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
       - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
         with:
-          go-version: "1.26" # the version that builds a release
+          go-version: "1.27" # the version that builds a release
           check-latest: true
       - run: make govulncheck

@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 45
     # The target expects root on Debian.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
     env:
       GOTOOLCHAIN: auto # the image may be older than the version in go.mod
     steps:
@@ -59,7 +59,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
         with:
-          go-version: "1.26" # go.mod names the oldest version that compiles, which may lack security fixes
+          go-version: "1.27" # go.mod names the oldest version that compiles, which may lack security fixes
           check-latest: true
           cache: false
       # `make release-tools` gets GoReleaser and Syft through micromamba.

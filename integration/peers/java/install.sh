@@ -1,6 +1,5 @@
 #!/bin/sh
 # Usage: install.sh [PROJECT...]
-# Installs Java and Maven if they are missing.
 # Downloads the dependencies of the Maven projects in this directory and compiles them. It writes
 # each class path to PROJECT/target/classpath, where integration/support/harness reads it. Maven runs only
 # after a change of pom.xml, because it takes much longer to start than javac.
@@ -8,13 +7,8 @@ set -eu
 cd "$(dirname "$0")"
 
 if ! command -v javac >/dev/null 2>&1 || ! command -v mvn >/dev/null 2>&1; then
-	if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null 2>&1; then
-		echo "java: install Maven and a JDK of version 17 or later" >&2
-		exit 1
-	fi
-	export DEBIAN_FRONTEND=noninteractive
-	apt-get update -qq
-	apt-get install -y -qq --no-install-recommends default-jdk-headless maven >/dev/null
+	echo "java: install JDK 25 and Maven 3.10, or later versions" >&2
+	exit 1
 fi
 
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
@@ -28,7 +22,7 @@ for project; do
 	fi
 	if [ -d "$dir/src" ] && { [ ! -f "$target/classpath" ] || [ -n "$(find "$dir/src" -newer "$target/classpath")" ]; }; then
 		rm -rf "$target/classes" "$target/classpath"
-		find "$dir/src" -name '*.java' -exec javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -proc:none -parameters \
+		find "$dir/src" -name '*.java' -exec javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC --release 25 -proc:none -parameters \
 			-cp "$(cat "$target/dependencies")" -d "$target/classes" {} +
 	fi
 	echo "$target/classes:$dir/src/main/resources:$(cat "$target/dependencies")" >"$target/classpath"

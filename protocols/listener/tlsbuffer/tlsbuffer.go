@@ -19,7 +19,7 @@ const keptBytes = 1 << 10
 
 // testedVersions are the versions of Go in which Release is enabled. Before you add one, check in its crypto/tls that
 // only Read uses the three fields after the handshake. Then run this package's tests with the race detector.
-var testedVersions = []string{"go1.26", "go1.27"}
+var testedVersions = []string{"go1.27"}
 
 var (
 	rawInputField = findField[bytes.Buffer]("rawInput") // records from the socket

@@ -19,7 +19,7 @@ import (
 )
 
 func TestOnlyTestedVersionsAreEnabled(t *testing.T) {
-	for v, want := range map[string]bool{"go1.26.8": true, "go1.27.1": true, "go1.99.0": false, "devel +abc": false} {
+	for v, want := range map[string]bool{"go1.27.0": true, "go1.27.5": true, "go1.99.0": false, "devel +abc": false} {
 		if got := isTested(v); got != want {
 			t.Errorf("isTested(%q): got %v, want %v", v, got, want)
 		}

@@ -5,7 +5,7 @@
 # A release sets BINARY=prebuilt, so that the image has the same binary as the archive.
 ARG BINARY=compiled
 
-FROM --platform=$BUILDPLATFORM golang:1.26 AS base
+FROM --platform=$BUILDPLATFORM golang:1.27 AS base
 RUN mkdir /empty
 
 FROM base AS compiled

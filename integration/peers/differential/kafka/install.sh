@@ -8,8 +8,8 @@ version=$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' "$pom")
 prefix=${KAFKA_PREFIX:-${XDG_CACHE_HOME:-$HOME/.cache}/trivium/kafka-$version}
 
 if [ -z "${KAFKA_PREFIX:-}" ] && ! cmp -s "$pom" "$prefix/pom.xml"; then
-	if ! sh "$(dirname "$0")/../../java/install.sh" >&2; then # without arguments, it installs only Java and Maven
-		echo "cannot install Kafka: install Java 17 and Maven, or set KAFKA_PREFIX to an unpacked release of Kafka $version" >&2
+	if ! sh "$(dirname "$0")/../../java/install.sh" >&2; then # without arguments, it only checks for Java and Maven
+		echo "cannot install Kafka: install JDK 25 and Maven 3.10, or set KAFKA_PREFIX to an unpacked release of Kafka $version" >&2
 		exit 1
 	fi
 	rm -rf "$prefix"

@@ -7,7 +7,8 @@
   <version>1</version>
 
   <properties>
-    <camel.version>4.14.0</camel.version>
+    <!-- The newest version in which camel-paho is available. -->
+    <camel.version>4.17.0</camel.version>
   </properties>
 
   <dependencies>
@@ -29,7 +30,7 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>2.0.17</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>
