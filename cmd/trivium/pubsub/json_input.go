@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -18,26 +19,27 @@ import (
 // maxJSONMessage limits the text of one message, in bytes.
 const maxJSONMessage = 256 << 20
 
+var errJSONTooLong = fmt.Errorf("the message is longer than %s", humanize.IBytes(maxJSONMessage))
+
 // ReadJSON sends the messages in a stream of JSON objects, or of arrays of them, to out. They are to be published to a
 // target over a protocol. It stops at the first bad message, whose line the error names, and when ctx ends.
 func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, out chan<- Outgoing) error {
 	input := &lineCounter{in: textfile.NewReader(in), line: 1}
-	decoder := json.NewDecoder(input)
-	for isInArray := false; ; {
-		hasMore := decoder.More()
-		var first [1]byte
-		_, _ = decoder.Buffered().Read(first[:]) // More has skipped the white space; at the end nothing is left
+	decoder := jsontext.NewDecoder(input, json.DefaultOptionsV1())
+	for {
+		kind := decoder.PeekKind()
+		beginsList := kind == jsontext.KindBeginArray && decoder.StackDepth() == 0
+		isAtEndOrError := kind == jsontext.KindInvalid
 
-		if !hasMore || (!isInArray && first[0] == '[') {
-			_, err := decoder.Token()
-			if errors.Is(err, io.EOF) && !isInArray {
+		if beginsList || kind == jsontext.KindEndArray || isAtEndOrError {
+			_, err := decoder.ReadToken()
+			if errors.Is(err, io.EOF) {
 				return nil
 			}
 			if err != nil {
 				input.advanceTo(decoder.InputOffset())
 				return atLine(input.nextLine(), explainJSONError(err))
 			}
-			isInArray = !isInArray
 			continue
 		}
 
@@ -60,19 +62,21 @@ func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, ou
 }
 
 // readExported decodes the next value, and returns the line on which it begins, also after an error.
-func readExported(decoder *json.Decoder, input *lineCounter) (e exported, line int, err error) {
+func readExported(decoder *jsontext.Decoder, input *lineCounter) (e exported, line int, err error) {
 	input.advanceTo(decoder.InputOffset())
-	err = decoder.Decode(&e)
 	line = input.nextLine()
+	text, err := decoder.ReadValue()
 	if err != nil {
 		return e, line, explainJSONError(err)
 	}
+	input.advanceTo(decoder.InputOffset())
 
-	// The decoder has replaced what is not UTF-8, which would change the message silently.
-	if text := input.advanceTo(decoder.InputOffset()); !utf8.Valid(text) {
+	// Unmarshal would replace what is not UTF-8, which would change the message silently.
+	if !utf8.Valid(text) {
 		return e, line, errors.New("the text is not UTF-8")
 	}
-	return e, line, nil
+	err = json.Unmarshal(text, &e)
+	return e, line, explainJSONError(err)
 }
 
 // explainJSONError rewords those errors of the decoder that speak of Go.
@@ -80,8 +84,14 @@ func explainJSONError(err error) error {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return fmt.Errorf("%s must not be a JSON %s", cmp.Or(wrong.Field, "a message"), wrong.Value)
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the input ends in the middle of a JSON value")
+	}
+	if errors.Is(err, errJSONTooLong) {
+		return errJSONTooLong
+	}
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		return syntax.Err
 	}
 	return err
 }
@@ -97,20 +107,18 @@ type lineCounter struct {
 // Read implements io.Reader.
 func (c *lineCounter) Read(p []byte) (int, error) {
 	if c.ahead.Len() > maxJSONMessage {
-		return 0, fmt.Errorf("the message is longer than %s", humanize.IBytes(maxJSONMessage))
+		return 0, errJSONTooLong
 	}
 	n, err := c.in.Read(p)
 	c.ahead.Write(p[:n])
 	return n, err
 }
 
-// advanceTo skips the input up to an offset, and counts its lines. It returns the skipped bytes, which are valid until
-// the next call of a method.
-func (c *lineCounter) advanceTo(offset int64) []byte {
+// advanceTo skips the input up to an offset, and counts its lines.
+func (c *lineCounter) advanceTo(offset int64) {
 	passed := c.ahead.Next(int(max(offset-c.offset, 0)))
 	c.line += bytes.Count(passed, []byte("\n"))
 	c.offset += int64(len(passed))
-	return passed
 }
 
 // nextLine moves on to the beginning of the next value, and returns its line.
