@@ -47,7 +47,7 @@ func readySoon(t testing.TB, g *Replica, id ShareGroupID, n int64) {
 }
 
 // waitForFlushes waits for pending flushes, so that a flush backlog does not affect later
-// publishes.
+// publishes. It writes to the log meanwhile, so g must be the leader.
 func waitForFlushes(t testing.TB, g *Replica) {
 	t.Helper()
 	for ctx := soon(t); g.snapshots.Queued() != 0; {
