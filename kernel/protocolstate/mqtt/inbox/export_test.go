@@ -7,6 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
+// Leading returns the inboxes of a data group that this node leads. Unlike At, it may be called while a term begins.
+func (s *Service) Leading(loc kernel.Location) (*Inboxes, bool) { return s.leading.At(loc) }
+
 // Reload discards the memory of a topic's inbox set without storing it, as a crash of the leader does.
 func (ib *Inboxes) Reload(topic kernel.TopicID) { ib.inboxSet(topic).fail(errTimedOut) }
 

@@ -56,12 +56,9 @@ func TestLeaderThatIsTakenForCrashedConfirmsNothingForANewSubscription(t *testin
 		verdicts.Go(func() { replica.Raft().ReplaceCrashed(t.Context(), oldID, old.Term()) })
 	}
 	wait.For(t, "the group has a new leader", func() bool {
-		return slices.ContainsFunc(others, func(b *broker.Broker) bool {
-			l, ok := b.Host.Leader(f.location)
-			if ok {
-				f.x = b.Inboxes.At(l)
-			}
-			return ok && f.x != nil
+		return slices.ContainsFunc(others, func(b *broker.Broker) (leads bool) {
+			f.x, leads = b.Inboxes.Leading(f.location)
+			return leads
 		})
 	})
 	f.attach("device").subscribe(subscription("cmd", 1))
