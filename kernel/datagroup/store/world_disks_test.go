@@ -156,6 +156,11 @@ func (n *worldProcess) stopsFor(err error) bool {
 	if n.left == nil {
 		n.left = n.disk.CrashClone(n.w.rng)
 	}
+
+	// The process receives Raft messages until the history notices that it has stopped. Its writes are no longer part of
+	// the image, so they must fail, or it would acknowledge votes and entries that its next start does not have.
+	n.fault.Add(vfstest.Rule{Err: errPower})
+
 	if isCorruptState(err) && !errors.Is(err, errRead) {
 		d.remove()
 	}
