@@ -3,17 +3,24 @@ package flow
 import (
 	"cmp"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
+	"sync"
 )
 
 const (
-	// concurrentLeaves limits the consumers of one connection that leave at a time.
-	concurrentLeaves = 256
+	// sharedLeaves is the number of leaveSlots that all connections share. A consumer takes a goroutine and about 25 KiB
+	// while it leaves, which no tenant is charged for, so a limit for each connection would not protect the node when
+	// many connections end together.
+	sharedLeaves = 512
 	// maxOrderedLeaves is the most consumers of one topic that leave one after another. Keeping the order of more would
 	// delay their messages by too many round trips.
 	maxOrderedLeaves = 16
 )
+
+// leaveSlots limits the consumers that leave at a time. It holds one value for each of them.
+type leaveSlots chan struct{}
+
+// nodeLeaveSlots belongs to the process, as the memory limit does.
+var nodeLeaveSlots = make(leaveSlots, sharedLeaves)
 
 // Leaver is a consumer that has been stopped, and is about to leave its share group.
 type Leaver struct {
@@ -39,7 +46,10 @@ func (l *Leaver) Hold(offset int64) {
 // Each consumer waits for its queue's leader, and often for the deletion of its queue, so they leave concurrently. Those
 // with unsettled deliveries go first. Among those of one topic, the one with the oldest delivery goes first, so that the
 // messages are redelivered in order.
-func LeaveAll(consumers []Leaver) {
+func LeaveAll(consumers []Leaver) { nodeLeaveSlots.leaveAll(consumers) }
+
+// leaveAll is LeaveAll with s as the shared slots.
+func (s leaveSlots) leaveAll(consumers []Leaver) {
 	var holding, idle [][]Leaver
 	byTopic := map[string][]Leaver{}
 	for i, c := range consumers {
@@ -59,21 +69,29 @@ func LeaveAll(consumers []Leaver) {
 		}
 	}
 
-	leaveConcurrently(holding)
-	leaveConcurrently(idle)
+	s.leaveConcurrently(holding)
+	s.leaveConcurrently(idle)
 }
 
-// leaveConcurrently makes the consumers of each sequence leave in order, and runs the sequences concurrently.
-func leaveConcurrently(sequences [][]Leaver) {
-	var leaving errgroup.Group
-	leaving.SetLimit(concurrentLeaves)
+// leaveConcurrently makes the consumers of each sequence leave in order, and runs the sequences concurrently. Besides s,
+// it has one slot of its own, so that it goes on while the consumers of other connections wait for a leader.
+func (s leaveSlots) leaveConcurrently(sequences [][]Leaver) {
+	own := make(leaveSlots, 1)
+	var leaving sync.WaitGroup
 	for _, sequence := range sequences {
-		leaving.Go(func() error {
+		taken := own
+		select {
+		case own <- struct{}{}:
+		case s <- struct{}{}:
+			taken = s
+		}
+
+		leaving.Go(func() {
 			for _, c := range sequence {
 				c.Leave()
 			}
-			return nil
+			<-taken
 		})
 	}
-	_ = leaving.Wait() // none fails
+	leaving.Wait()
 }

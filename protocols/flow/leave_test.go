@@ -3,6 +3,7 @@ package flow
 import (
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -34,6 +35,42 @@ func TestConsumersLeaveTogether(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestConnectionsThatEndTogetherShareOneLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const connections, each = 100, 200
+		slots := make(leaveSlots, sharedLeaves)
+		leaderReturns := make(chan struct{})
+		var begun atomic.Int64
+		waiting := Leaver{Leave: func() {
+			begun.Add(1)
+			<-leaderReturns
+		}}
+
+		var ending sync.WaitGroup
+		for range connections {
+			ending.Go(func() { slots.leaveAll(slices.Repeat([]Leaver{waiting}, each)) })
+		}
+		synctest.Wait()
+		if got, want := begun.Load(), int64(sharedLeaves+connections); got != want {
+			t.Errorf("consumers that leave at a time: got %d, want %d", got, want)
+		}
+
+		var left atomic.Int64
+		quick := Leaver{Leave: func() { left.Add(1) }}
+		ending.Go(func() { slots.leaveAll(slices.Repeat([]Leaver{quick}, each)) })
+		synctest.Wait()
+		if got := left.Load(); got != each {
+			t.Errorf("consumers of another connection that have left while all slots are taken: got %d, want %d", got, each)
+		}
+
+		close(leaderReturns)
+		ending.Wait()
+		if got := begun.Load(); got != connections*each || len(slots) != 0 {
+			t.Errorf("got %d consumers gone and %d slots taken, want %d and 0", got, len(slots), connections*each)
+		}
+	})
 }
 
 func TestOldestDeliveryIsRequeuedFirstAndIdleConsumersLeaveLast(t *testing.T) {
