@@ -7,19 +7,19 @@ import (
 )
 
 const (
-	// sharedLeaves is the number of leaveSlots that all connections share. A consumer takes a goroutine and about 25 KiB
-	// while it leaves, which no tenant is charged for, so a limit for each connection would not protect the node when
-	// many connections end together.
+	// sharedLeaves is how many consumers may leave their share groups concurrently on a node, in addition to one for each
+	// connection. Each needs a goroutine, whose memory is charged to no tenant. The limit is for the whole node because
+	// many clients may disconnect at once.
 	sharedLeaves = 512
 	// maxOrderedLeaves is the most consumers of one topic that leave one after another. Keeping the order of more would
 	// delay their messages by too many round trips.
 	maxOrderedLeaves = 16
 )
 
-// leaveSlots limits the consumers that leave at a time. It holds one value for each of them.
+// leaveSlots is a counting semaphore for consumers that are leaving. A send acquires a slot, and a receive releases it.
 type leaveSlots chan struct{}
 
-// nodeLeaveSlots belongs to the process, as the memory limit does.
+// nodeLeaveSlots is shared by all connections of all protocols, because the memory limit applies to the whole process.
 var nodeLeaveSlots = make(leaveSlots, sharedLeaves)
 
 // Leaver is a consumer that has been stopped, and is about to leave its share group.
@@ -48,7 +48,7 @@ func (l *Leaver) Hold(offset int64) {
 // messages are redelivered in order.
 func LeaveAll(consumers []Leaver) { nodeLeaveSlots.leaveAll(consumers) }
 
-// leaveAll is LeaveAll with s as the shared slots.
+// leaveAll implements LeaveAll, and limits its concurrency with the semaphore s.
 func (s leaveSlots) leaveAll(consumers []Leaver) {
 	var holding, idle [][]Leaver
 	byTopic := map[string][]Leaver{}
@@ -73,8 +73,9 @@ func (s leaveSlots) leaveAll(consumers []Leaver) {
 	s.leaveConcurrently(idle)
 }
 
-// leaveConcurrently makes the consumers of each sequence leave in order, and runs the sequences concurrently. Besides s,
-// it has one slot of its own, so that it goes on while the consumers of other connections wait for a leader.
+// leaveConcurrently makes the consumers of each sequence leave in order, and runs the sequences concurrently.
+// Each sequence needs a slot. Each call has one private slot in addition to s, so it makes progress even if other
+// connections hold all of s while they wait for a leader.
 func (s leaveSlots) leaveConcurrently(sequences [][]Leaver) {
 	own := make(leaveSlots, 1)
 	var leaving sync.WaitGroup

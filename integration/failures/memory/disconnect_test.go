@@ -11,7 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
-// A goroutine for each leaving consumer would take memory that the node has not reserved.
+// When many clients disconnect at once, the node must not start a goroutine for each of their consumers, because the
+// stacks could take it past its memory limit.
 func TestClientsThatDisconnectTogetherTakeFewGoroutines(t *testing.T) {
 	slow.Skip(t)
 	const clients, consumersEach = 50, 100
