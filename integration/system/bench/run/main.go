@@ -27,7 +27,10 @@ import (
 // fullRuns is the least number of runs whose figures are saved.
 const fullRuns = 3
 
-var errBecameBusy = errors.New("the machine became busy, so the figures are not saved")
+var (
+	errBecameBusy      = errors.New("the machine became busy, so the figures are not saved")
+	errBaselineIgnored = errors.New("it has not measured the baseline, so its figures do not compare the two builds")
+)
 
 // session is one call of the command.
 type session struct {
@@ -183,14 +186,25 @@ func (s *session) runPart(ctx context.Context, p part) error {
 	fmt.Print(page.Summary(&measured))
 	fmt.Printf("%s took %v. Other processes used %.0f %% of a core.\n", p.name, took.Round(time.Second), 100*others)
 	switch {
-	case err != nil || !s.saves(p):
+	case err != nil:
 		return err
+	case s.lacksBaseline(measured.Cells):
+		return errBaselineIgnored
+	case !s.saves(p):
+		return nil
 	case len(measured.Cells) == 0:
 		return errors.New("it has reported no figures")
 	case strict && others > idleCores:
 		return errBecameBusy
 	}
 	return s.save(measured)
+}
+
+// lacksBaseline reports whether a baseline was asked for, and none of the figures of a part is from that build.
+// Every benchmark accepts the flag, but some measure only one build.
+func (s *session) lacksBaseline(cells []results.Cell) bool {
+	isOfBaseline := func(c results.Cell) bool { return c.Broker == results.Baseline }
+	return s.baseline != "" && !slices.ContainsFunc(cells, isOfBaseline)
 }
 
 func (s *session) save(measured results.Part) error {

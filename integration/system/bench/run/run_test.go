@@ -92,3 +92,23 @@ func TestOnlyUsualRunsOfOneBuildAreSaved(t *testing.T) {
 		}
 	}
 }
+
+func TestPartThatIgnoresTheBaselineIsNoticed(t *testing.T) {
+	ours, baseline := results.Cell{Broker: results.Trivium}, results.Cell{Broker: results.Baseline}
+	for _, c := range []struct {
+		name     string
+		baseline string
+		cells    []results.Cell
+		want     bool
+	}{
+		{"no baseline was asked for", "", []results.Cell{ours}, false},
+		{"both builds were measured", "old", []results.Cell{ours, baseline}, false},
+		{"one build was measured", "old", []results.Cell{ours}, true},
+		{"nothing was measured", "old", nil, true},
+	} {
+		s := session{baseline: c.baseline}
+		if got := s.lacksBaseline(c.cells); got != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}
