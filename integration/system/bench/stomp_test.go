@@ -31,14 +31,19 @@ type stompTarget struct {
 	webSocket string
 }
 
-// stompBrokers start one node each.
+func triviumSTOMPTarget(b *testing.B, name, bin string) stompTarget {
+	webSocket := ports.Address(b)
+	node := harness.StartBinary(b, bin, "--log-level", "warn", "--stomp-listen", ports.Address(b), "--stomp-ws-listen", webSocket)
+	return stompTarget{target{name: name, Addresses: node.Addresses, Process: &node.Process}, webSocket}
+}
+
+// stompBrokers start one node each: of Trivium, and of RabbitMQ or the build that -baseline names.
 var stompBrokers = []func(*testing.B) stompTarget{
+	func(b *testing.B) stompTarget { return triviumSTOMPTarget(b, results.Trivium, harness.Binary(b)) },
 	func(b *testing.B) stompTarget {
-		webSocket := ports.Address(b)
-		node := harness.StartSTOMP(b, "--log-level", "warn", "--stomp-ws-listen", webSocket)
-		return stompTarget{target{name: results.Trivium, Addresses: node.Addresses, Process: &node.Process}, webSocket}
-	},
-	func(b *testing.B) stompTarget {
+		if *baseline != "" {
+			return triviumSTOMPTarget(b, results.Baseline, *baseline)
+		}
 		if *rabbitMQ == "" {
 			b.Fatal("-rabbitmq does not name an installation")
 		}
