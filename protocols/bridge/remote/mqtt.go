@@ -208,6 +208,16 @@ func (c *mqttConn) dial(
 	return nil
 }
 
+// awaitLoss waits until c.reason says why the connection has ended, after a request has failed with err. The library
+// fails its requests before it reports the reason. If it reports none within closeTimeout, err becomes the reason.
+func (c *mqttConn) awaitLoss(err error) {
+	select {
+	case <-c.lost:
+	case <-time.After(closeTimeout):
+		c.fail(err)
+	}
+}
+
 // Close disconnects within closeTimeout.
 func (c *mqttConn) Close() {
 	c.fail(net.ErrClosed)
@@ -251,13 +261,7 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 	// The SUBACK may follow more messages of the session than the buffer holds.
 	subscribed := make(chan struct{})
 	go func() {
-		// Retain Handling 1 asks for the retained messages only if the subscription is new.
-		options := paho.SubscribeOptions{Topic: s.filter, QoS: bridgeQoS, RetainAsPublished: true, RetainHandling: 1}
-		if _, err := s.client.Subscribe(context.WithoutCancel(ctx), &paho.Subscribe{
-			Subscriptions: []paho.SubscribeOptions{options},
-		}); err != nil {
-			s.fail(fmt.Errorf("subscribe to '%s': %w", s.filter, err))
-		}
+		s.subscribe(context.WithoutCancel(ctx))
 		for _, old := range spec.Cancelled {
 			if old.Filter != "" {
 				// A refusal means that the session has no such subscription, and Receive reports a lost connection.
@@ -276,6 +280,24 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 
 // subscribeWait is how long a source waits for its SUBACK before it reads.
 const subscribeWait = time.Second
+
+// subscribe subscribes to the filter. If that fails, it ends the source.
+func (s *mqttSource) subscribe(ctx context.Context) {
+	// Retain Handling 1 asks for the retained messages only if the subscription is new.
+	options := paho.SubscribeOptions{Topic: s.filter, QoS: bridgeQoS, RetainAsPublished: true, RetainHandling: 1}
+	suback, err := s.client.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{options}})
+	if err == nil {
+		return
+	}
+
+	err = fmt.Errorf("subscribe to '%s': %w", s.filter, err)
+	isRefused := suback != nil || errors.Is(err, paho.ErrInvalidArguments)
+	if isRefused {
+		s.fail(err)
+		return
+	}
+	s.awaitLoss(err)
+}
 
 // arrive buffers a message. The client keeps the packet until it is acknowledged.
 func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
@@ -321,7 +343,8 @@ func (s *mqttSource) Settle(_ context.Context, batch []*shovel.Message) error {
 	s.acked = time.Now()
 	for _, m := range batch {
 		if err := s.client.Ack(m.Receipt.(*paho.Publish)); err != nil {
-			return err
+			s.awaitLoss(err)
+			return s.mqttReason()
 		}
 	}
 	return nil
@@ -388,7 +411,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 			_, err = p.WriteTo(t.conn)
 		}
 		if err != nil {
-			t.fail(err)
+			t.awaitLoss(err)
 			break
 		}
 		packetsSent, acks = append(packetsSent, p), append(acks, ack)
@@ -407,7 +430,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 
 		puback, ok := answer.Content.(*packets.Puback)
 		if !ok {
-			t.awaitLoss()
+			t.awaitLoss(errors.New("the connection was lost"))
 			break
 		}
 		batch[i].Err = t.outcome(puback.ReasonCode, packetsSent[i].Retain)
@@ -418,16 +441,6 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	}
 	t.blameLoneMessage(batch, began)
 	return t.mqttReason()
-}
-
-// awaitLoss waits until t.reason says why the connection has ended. The library fails the pending publishes before it
-// reports the reason.
-func (t *mqttTarget) awaitLoss() {
-	select {
-	case <-t.lost:
-	case <-time.After(closeTimeout):
-		t.fail(errors.New("the connection was lost"))
-	}
 }
 
 func (t *mqttTarget) packet(m *shovel.Message) (*packets.Publish, error) {

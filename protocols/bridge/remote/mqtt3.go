@@ -191,8 +191,9 @@ func openMQTT3Source(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 	}
 
 	if err := s.write(requests...); err != nil {
+		s.fail(err)
 		s.Close()
-		return nil, err
+		return nil, s.mqttReason()
 	}
 
 	select {
@@ -249,7 +250,11 @@ func (s *mqtt3Source) Settle(ctx context.Context, batch []*shovel.Message) error
 			})
 		}
 	}
-	return s.write(acks...)
+	if err := s.write(acks...); err != nil {
+		s.fail(err)
+		return s.mqttReason()
+	}
+	return nil
 }
 
 // Lag implements shovel.Source. MQTT does not tell how many messages wait.
