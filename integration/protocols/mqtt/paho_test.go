@@ -29,14 +29,21 @@ func TestPaho311(t *testing.T) {
 	harness.WaitToken(t, c.Subscribe(topic+"/#", 2, nil))
 	pub := client(name("paho"), true)
 	defer pub.Disconnect(100)
-	for i := range 200 {
-		harness.WaitToken(t, pub.Publish(topic+"/x", byte(i%2), false, fmt.Sprint(i)))
-	}
-	for i := range 200 {
-		m := harness.Receive(t, messages)
-		if string(m.Payload()) != fmt.Sprint(i) || m.Qos() != byte(i%2) {
-			t.Fatalf("message %d: wrong payload %s or QoS %d", i, m.Payload(), m.Qos())
+
+	// QoS 0 may overtake QoS 1 once 20 messages are unacknowledged. A round has only ten with QoS 1, and it ends with a
+	// round trip, so that the broker has read the subscriber's earlier acknowledgements before the next one.
+	const round = 20
+	for first := 0; first < 200; first += round {
+		for i := first; i < first+round; i++ {
+			harness.WaitToken(t, pub.Publish(topic+"/x", byte(i%2), false, fmt.Sprint(i)))
 		}
+		for i := first; i < first+round; i++ {
+			m := harness.Receive(t, messages)
+			if string(m.Payload()) != fmt.Sprint(i) || m.Qos() != byte(i%2) {
+				t.Fatalf("message %d: wrong payload %s or QoS %d", i, m.Payload(), m.Qos())
+			}
+		}
+		harness.WaitToken(t, c.Unsubscribe(topic+"/unused"))
 	}
 
 	c.Disconnect(100)
