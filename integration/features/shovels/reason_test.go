@@ -12,8 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
-// A busy shovel learns of a lost connection when it acknowledges a message. The status must then have the same reason
-// as that of an idle one. The test calls the source itself, because it cannot time the acknowledgement of a running shovel.
+// A busy shovel may first notice a lost connection when an acknowledgement fails. That error must say why the broker has
+// closed the connection. The test uses the shovel's source directly, because with a running shovel it could not make
+// sure that the acknowledgement comes after the disconnect.
 func TestFailedAcknowledgementSaysWhyTheConnectionHasEnded(t *testing.T) {
 	t.Parallel()
 	for _, version := range []string{"5", "3.1.1"} {
@@ -61,7 +62,8 @@ func (a api) awaitSubscription(id string) {
 	})
 }
 
-// expectReason takes a message, ends the connection, and checks the errors of Receive and Settle.
+// expectReason receives a message and calls disconnect. The next Receive, and the acknowledgement of that message with
+// Settle, must then both fail with an error that contains want.
 func expectReason(t *testing.T, source shovel.Source, want string, disconnect func()) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)

@@ -37,7 +37,8 @@ func triviumSTOMPTarget(b *testing.B, name, bin string) stompTarget {
 	return stompTarget{target{name: name, Addresses: node.Addresses, Process: &node.Process}, webSocket}
 }
 
-// stompBrokers start one node each: of Trivium, and of RabbitMQ or the build that -baseline names.
+// stompBrokers start the two single-node brokers that are compared. The first is Trivium. The second is RabbitMQ, or
+// another build of Trivium if -baseline is set.
 var stompBrokers = []func(*testing.B) stompTarget{
 	func(b *testing.B) stompTarget { return triviumSTOMPTarget(b, results.Trivium, harness.Binary(b)) },
 	func(b *testing.B) stompTarget {

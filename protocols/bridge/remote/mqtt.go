@@ -208,8 +208,9 @@ func (c *mqttConn) dial(
 	return nil
 }
 
-// awaitLoss waits until c.reason says why the connection has ended, after a request has failed with err. The library
-// fails its requests before it reports the reason. If it reports none within closeTimeout, err becomes the reason.
+// awaitLoss waits for the cause of a lost connection. Call it when a request has failed with err. The client library
+// first fails its pending requests with a general error, and only then reports the cause, such as a DISCONNECT from the
+// broker. When awaitLoss returns, c.reason holds that cause, or err if none was reported within closeTimeout.
 func (c *mqttConn) awaitLoss(err error) {
 	select {
 	case <-c.lost:

@@ -17,8 +17,8 @@ const (
 	subscriptionError = "\x90\x04\x00\x01\x00\x87"
 )
 
-// startMQTTBroker returns the URI of an MQTT 5 broker that accepts one client. It sends the answer to the first packet
-// after CONNECT, and then closes the connection if hangsUp is set.
+// startMQTTBroker starts a fake MQTT 5 broker for one client, and returns its URI. The broker accepts the CONNECT, and
+// replies to the next packet with the bytes in answer. If hangsUp is set, it then closes the connection.
 func startMQTTBroker(t *testing.T, answer string, hangsUp bool) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -106,9 +106,9 @@ func (r *renderer) stack() (text string) {
 	var uses []string
 	for _, peer := range peers {
 		cpu, memory := r.median("stack", lowRate, peer, results.CPUShare), r.median("stack", lowRate, peer, results.Memory)
-		uses = append(uses, fmt.Sprintf("%s %s %% and %s MiB", peer, number(cpu), number(memory)))
+		uses = append(uses, fmt.Sprintf("%s uses %s %% of a core and %s MiB of memory", peer, number(cpu), number(memory)))
 	}
-	return text + fmt.Sprintf("At %s, each peer by itself takes: %s.\n\n",
+	return text + fmt.Sprintf("These are the shares of the three brokers at %s: %s.\n\n",
 		lowRate, strings.Join(uses, ", "))
 }
 
@@ -205,6 +205,7 @@ func (r *renderer) errorCounts() string {
 		}
 	}
 	return fmt.Sprintf(
-		"The clients of all kinds together, each in its worst run, got %s errors from Trivium and %s from RabbitMQ.",
+		"During these failures, the clients got %s errors from Trivium and %s from RabbitMQ. "+
+			"For each kind of failure and of client, the total counts the run with the most errors.",
 		value(results.Errors, sums[results.Trivium]), value(results.Errors, sums[results.RabbitMQ]))
 }
