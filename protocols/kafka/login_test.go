@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/integration/support/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -86,6 +87,10 @@ func TestClientErrorLogsAreLimited(t *testing.T) {
 		ask[*kmsg.MetadataResponse](p, kmsg.NewPtrMetadataRequest())
 		p.write([]byte{0xff, 0xff, 0xff, 0xff})
 		p.wantClosed()
+
+		// The broker logs after it has closed the socket. If several lines start a period at once, zerolog's sampler may
+		// reset its count twice and pass a few more, so the first line must be written before the next client fails.
+		wait.For(t, "the first log line", func() bool { return log.n.Load() > 0 })
 	}
 
 	if err := s.Shutdown(t.Context()); err != nil { // everything that would be logged has been
