@@ -19,6 +19,7 @@ any_of = '^Test($(subst $(empty) $(empty),|,$(strip $1)))$$'
 .PHONY: test-ci
 test-ci: build clients ## the fast tests of the other packages, and a sample of the crash, cluster, tiered and follower tests
 	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
+	$(GOTEST) -short -timeout 15m $(RACE_SKIPPED_PACKAGES) -run $(call any_of,$(RACE_SKIPPED_TESTS))
 	$(GOTEST) -timeout 15m ./integration/protocols/mqtt ./integration/operations/serve -run $(call any_of,$(CI_TIMED_TESTS))
 	$(GOTEST) -timeout 15m ./integration/failures/crash ./integration/system/ordinary
 	$(GOTEST) -timeout 15m ./integration/features/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
@@ -53,8 +54,15 @@ endif
 
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
 RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
+RACE_EXCLUDED += kernel/control/topology/scenarios kernel/node/datadir kernel/rules/access/scenarios
 # It also leaves out these, which start no goroutines. CI runs their tests without the race detector.
 RACE_EXCLUDED += kernel/datagroup/store/internal/fsm kernel/rules/access sharegroup storage/checkpoint storage/keyfile storage/record storage/segment
+# It skips these tests of the other packages, which are slow under the race detector. test-ci runs them without it.
+RACE_SKIPPED_TESTS := TenantDeleteIsAtomic CrashDuringChange AllStateSurvivesRestart CrashEverywhere Log CompactionModel \
+	PowerLossDuringLinkedFlushLosesNothing LayoutKeepsReplaysCheapAndCopiesFew JoinChangesOnlyBoundaries \
+	FirstLoadAfterAnUpgradeUndoesNoChange PasswordIsComparedInEveryForm FailuresOfOtherUsersDelayNobodyAtTheirAddress
+RACE_SKIPPED_PACKAGES = $(sort $(addprefix ./,$(dir $(shell grep -rlE --include='*_test.go' \
+	$(foreach test,$(RACE_SKIPPED_TESTS),-e '^func Test$(test)\b') $(RACE_ROOTS:./%/...=%)))))
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
 RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
 RACE_GO = CGO_ENABLED=1 $(GO)
@@ -68,7 +76,7 @@ race-compile: ## only compile the packages of `make race-short`, into Go's build
 	@$(RACE_GO) list -race -export -test -deps $(RACE_PACKAGES) >/dev/null
 
 race-short: ## the part of `make race` that CI runs
-	$(RACE_GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
+	$(RACE_GO) test -race -short -p $(JOBS) -timeout 15m -skip $(call any_of,$(RACE_SKIPPED_TESTS)) $(RACE_PACKAGES)
 
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
