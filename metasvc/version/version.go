@@ -17,19 +17,21 @@ type Number uint32
 // The cluster versions.
 const (
 	V1 Number = 1 // the formats of commit 98104231
-	V2 Number = 2 // the rules that `trivium status` lists until an upgrade from V1 is finalized
+	V2 Number = 2 // the formats of commit 9221c942
+	V3 Number = 3 // the rules that `trivium status` lists until an upgrade from V2 is finalized
 )
 
 // Oldest is the lowest cluster version that this program can run at.
 const Oldest = V1
 
 // Latest is the highest cluster version that this program can run at, and that of a new cluster.
-const Latest = V2
+const Latest = V3
 
 // releases names the first release that supports each version.
 var releases = map[Number]string{
 	V1: "0.1.0",
 	V2: "0.1.0",
+	V3: "0.1.0",
 }
 
 // Release returns the first release that supports n, such as "0.1.0". It returns "" if n is

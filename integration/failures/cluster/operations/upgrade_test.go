@@ -53,12 +53,12 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 	for i, n := range a.Cluster.Nodes {
 		step(fmt.Sprint("upgrade ", n.ID), n, func() { change(a, n, next) })
 		if i < len(a.Cluster.Nodes)-1 {
-			clustertest.WantCommand(t, n, "cluster finalize", 1, "not all nodes support cluster version 3")
+			clustertest.WantCommand(t, n, "cluster finalize", 1, "not all nodes support cluster version 4")
 		}
 	}
 
 	wait.Contains(wait.Within(t, clustertest.RecoveryTimeout), "the status asks to finalize",
-		"cluster version 2; all nodes support version 3", func() string {
+		"cluster version 3; all nodes support version 4", func() string {
 			out, _ := clustertest.Command(t, first, "cluster status")
 			return out
 		})
@@ -81,7 +81,7 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 
 	var recorded []int64
 	step("finalize", nil, func() {
-		clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 3")
+		clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 4")
 		recorded = awaitUpgradeTimes(t, first.Addresses, nil)
 	})
 
@@ -136,14 +136,14 @@ func testFinalizeWithNodeDown(t *testing.T, present, next string) {
 	clustertest.WantCommand(t, first, "cluster finalize", 1, "node 3 runs")
 	last.Binary = next
 	harness.Must(t, last.Run())
-	wait.Contains(wait.Within(t, clustertest.RecoveryTimeout), "the catalog knows the new release of node 3", "all nodes support version 3",
+	wait.Contains(wait.Within(t, clustertest.RecoveryTimeout), "the catalog knows the new release of node 3", "all nodes support version 4",
 		func() string {
 			out, _ := clustertest.Command(t, first, "cluster version")
 			return out
 		})
 
 	halt(a, last)
-	clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 3")
+	clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 4")
 	recorded := awaitUpgradeTimes(t, first.Addresses, nil)
 
 	before := hashFiles(t, last.Dir)
@@ -204,13 +204,13 @@ func testUpgradeWithStandby(t *testing.T, _, next string) {
 	upgrade(first)
 	clustertest.WantCommand(t, first, "cluster finalize", 1, fmt.Sprintf("node %d runs", standby.ID))
 	upgrade(standby)
-	clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 3")
+	clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 4")
 	recorded := awaitUpgradeTimes(t, first.Addresses, nil)
 
 	first.ExpectExit()
 	harness.ExpectOutput(t, 0, []string{"promote", "--data", standby.Dir})
 	awaitUpgradeTimes(t, standby.Addresses, recorded)
-	clustertest.WantCommand(t, standby, "cluster version", 0, "cluster version 3\n")
+	clustertest.WantCommand(t, standby, "cluster version", 0, "cluster version 4\n")
 }
 
 // A new cluster has the latest version of its first node, and admits no earlier release.
@@ -222,7 +222,7 @@ func testNewClusterOfNextRelease(t *testing.T, present, next string) {
 	wantTooOld(t, n.Run())
 	n.Binary = next
 	harness.Must(t, n.Run())
-	clustertest.WantCommand(t, n, "cluster version", 0, "cluster version 3\n")
+	clustertest.WantCommand(t, n, "cluster version", 0, "cluster version 4\n")
 }
 
 // A node stops at a command that it does not know. It has skipped nothing when it continues with the next release.
@@ -258,7 +258,7 @@ func testUngatedCommandStopsNode(t *testing.T, _, next string) {
 	harness.Must(t, a.Cluster.SameChecksums(clustertest.RecoveryTimeout))
 }
 
-const installNext = "install a release that supports cluster version 3, such as Trivium 99.0.0"
+const installNext = "install a release that supports cluster version 4, such as Trivium 99.0.0"
 
 // wantTooOld checks the error of a start with a release that lacks the cluster version.
 func wantTooOld(t *testing.T, err error) {
