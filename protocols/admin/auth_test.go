@@ -11,23 +11,24 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
 // slowLogins makes each login wait, as for its turn.
 type slowLogins struct {
-	authenticator
+	request.Authenticator
 	wait time.Duration
 }
 
 func (s slowLogins) Login(ctx context.Context, c auth.Credentials) (users.Account, error) {
 	<-time.After(s.wait) // the test depends on elapsed time
-	return s.authenticator.Login(ctx, c)
+	return s.Authenticator.Login(ctx, c)
 }
 
 func TestWaitForALoginDoesNotCountTowardsTheTimeouts(t *testing.T) {
 	t.Parallel()
 	const wait = 1500 * time.Millisecond
-	n := start(t, func(b *backend) { b.logins = slowLogins{b.logins, wait} })
+	n := start(t, func(b *request.Backend) { b.Logins = slowLogins{b.Logins, wait} })
 
 	server := httptest.NewUnstartedServer(n.http.Handler)
 	server.Config.ConnContext = n.http.ConnContext

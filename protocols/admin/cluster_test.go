@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
 // fakeCluster is a node and its cluster. It records the last operation.
@@ -27,12 +28,12 @@ func (f *fakeCluster) Nodes() []kernel.ClusterNode    { return f.nodes }
 
 // startWithoutQuorum serves the API of f, which also checks the logins.
 func startWithoutQuorum(t *testing.T, f *fakeCluster) *testNode {
-	return start(t, func(b *backend) {
-		b.logins = f
-		b.node = f
-		b.writeBackup = f.Backup
-		b.cluster = f
-		b.waitReady = func(context.Context) error { return errors.New("no quorum") }
+	return start(t, func(b *request.Backend) {
+		b.Logins = f
+		b.Node = f
+		b.WriteBackup = f.Backup
+		b.Cluster = f
+		b.WaitReady = func(context.Context) error { return errors.New("no quorum") }
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
 // previewedElsewhere has the routes that can lose messages, but that need no api.DiscardPreview, each with the reason.
@@ -53,7 +54,7 @@ var harmlessRoutes = []string{
 // TestEveryDiscardingRouteHasAPreview makes the author of a new route decide whether it can lose messages. The router
 // refuses an operation with Discards that has no preview.
 func TestEveryDiscardingRouteHasAPreview(t *testing.T) {
-	NewServer(Config{})
+	NewServer(request.Config{})
 
 	isUsed := map[string]bool{}
 	for _, d := range api.Declarations() {

@@ -9,10 +9,11 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
 func startWithPeers(t *testing.T, f *fakeCluster) *testNode {
-	return start(t, func(b *backend) { b.node = f })
+	return start(t, func(b *request.Backend) { b.Node = f })
 }
 
 // The alarm checks name the node and the resource. Low replicas are not a local alarm.
@@ -36,7 +37,7 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 
 	check("local-alarms", http.StatusOK, `"ok"`)
 	here.alarms.LowDisk = alarm.State{On: true, Reason: "0 MiB are free"}
-	check("local-alarms", http.StatusServiceUnavailable, localAlarms, `"trivium@1"`, `"0 MiB are free"`)
+	check("local-alarms", http.StatusServiceUnavailable, "There are alarms in effect on the node", `"trivium@1"`, `"0 MiB are free"`)
 
 	here.alarms.LowDisk.On = false
 	n.setReady(errors.New("no leader"))
@@ -114,7 +115,7 @@ func TestQuorumCheckIsPerRaftGroup(t *testing.T) {
 			nodes:  make([]kernel.ClusterNode, 5),
 			groups: []kernel.ClusterGroup{{Voters: five, Lagging: five[:1]}, tt.group},
 		}
-		url := start(t, func(b *backend) { b.cluster = f }).url
+		url := start(t, func(b *request.Backend) { b.Cluster = f }).url
 		if status, body := get(t, url, "/api/health/checks/node-is-quorum-critical"); status != tt.status ||
 			!strings.Contains(body, tt.body) {
 			t.Errorf("%s: got %d %s, want %d with %s", name, status, body, tt.status, tt.body)

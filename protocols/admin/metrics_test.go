@@ -10,13 +10,6 @@ import (
 	"time"
 )
 
-func TestLabelEscaping(t *testing.T) {
-	got, want := labelSet("queue", "a\"b\\c\nd", "vhost", "\xff"), `{queue="a\"b\\c\nd",vhost="\"\\xff\""} `
-	if got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
 func TestDeadLetterTargetsAreMarked(t *testing.T) {
 	n := start(t)
 	var queues []string

@@ -9,6 +9,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
@@ -17,12 +18,12 @@ const tenantLabel = "vhost"
 
 // nodeMetrics serves /metrics. The series of tenants are included only for a monitoring user. The operation needs no
 // login, so it is outside the memory budget.
-func nodeMetrics(c *httpCaller, _ *api.NoParameters) error {
-	page := c.s.publicMetrics
-	if c.mayMonitor() {
-		page = c.s.fullMetrics
+func (s *Server) nodeMetrics(c *request.HTTPCaller, _ *api.NoParameters) error {
+	page := s.publicMetrics
+	if mayMonitor(c) {
+		page = s.fullMetrics
 	}
-	page.ServeHTTP(c.w, c.r)
+	page.ServeHTTP(c.Writer, c.HTTP)
 	return nil
 }
 
@@ -47,19 +48,14 @@ func metricsHandlers(g prometheus.Gatherer) (full, public http.Handler) {
 
 // mayMonitor reports whether a request has the credentials of a user who may see all tenants. It returns false on a
 // node that is not ready, because such a node cannot check credentials but must still be scraped.
-func (c *httpCaller) mayMonitor() bool {
-	select {
-	case <-c.s.opened:
-	default:
-		return false
-	}
-	if c.r.Header.Get("Authorization") == "" || c.s.cfg.Ready() != nil {
+func mayMonitor(c *request.HTTPCaller) bool {
+	if !c.IsOpen() || c.HTTP.Header.Get("Authorization") == "" || c.Config.Ready() != nil {
 		return false
 	}
 
-	err := c.login()
-	c.auditLogin(err)
-	return err == nil && c.hasRole(api.RoleMonitoring)
+	err := c.Login()
+	c.AuditLogin(err)
+	return err == nil && c.HasRole(api.RoleMonitoring)
 }
 
 // withoutTenants leaves out the metrics that have tenantLabel.

@@ -3,29 +3,31 @@ package admin
 import (
 	"strconv"
 	"testing"
+
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
 func TestRequestLimiterCountsUsersAndNode(t *testing.T) {
-	var l requestLimiter
-	for range maxUserLongRequests {
-		l.start("busy")
+	var l request.Limiter
+	for range request.MaxUserLongRequests {
+		l.Start("busy")
 	}
-	if l.start("busy") {
-		t.Errorf("a user started more than %d searches", maxUserLongRequests)
+	if l.Start("busy") {
+		t.Errorf("a user started more than %d searches", request.MaxUserLongRequests)
 	}
 
-	for i := range maxNodeLongRequests - maxUserLongRequests {
-		if !l.start(strconv.Itoa(i)) {
+	for i := range request.MaxNodeLongRequests - request.MaxUserLongRequests {
+		if !l.Start(strconv.Itoa(i)) {
 			t.Fatalf("the first search of user %d was refused", i)
 		}
 	}
 
-	if l.start("late") {
-		t.Errorf("the node started more than %d searches", maxNodeLongRequests)
+	if l.Start("late") {
+		t.Errorf("the node started more than %d searches", request.MaxNodeLongRequests)
 	}
 
-	l.finish("busy")
-	if !l.start("busy") {
+	l.Finish("busy")
+	if !l.Start("busy") {
 		t.Error("a search was refused after another had finished")
 	}
 }

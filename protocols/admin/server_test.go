@@ -23,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/problem"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/bridge"
 	"github.com/trivium-mq/trivium/protocols/bridge/remote"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -48,11 +49,11 @@ func newTestNode(t testing.TB) *testNode {
 	registry.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "trivium_test_total"}))
 	n := &testNode{url: "http://" + l.Addr().String()}
 	n.setReady(nil)
-	n.Server = NewServer(Config{
+	n.Server = NewServer(request.Config{
 		Ready:     func() error { return *n.notReady.Load() },
 		Gatherer:  registry,
 		Log:       zerolog.Nop(),
-		Listeners: func() []Listener { return []Listener{{Protocol: "http", Address: l.Addr()}} },
+		Listeners: func() []request.Listener { return []request.Listener{{Protocol: "http", Address: l.Addr()}} },
 	})
 
 	served := make(chan error, 1)
@@ -72,7 +73,7 @@ func newTestNode(t testing.TB) *testNode {
 func (n *testNode) setReady(err error) { n.notReady.Store(&err) }
 
 // start serves the API of a new broker. replace may swap parts of the backend for fakes.
-func start(t testing.TB, replace ...func(*backend)) *testNode {
+func start(t testing.TB, replace ...func(*request.Backend)) *testNode {
 	t.Helper()
 	bridges := bridge.New(bridge.Config{Remote: remote.Dialer{}})
 	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop(), Bridges: bridges})
@@ -94,7 +95,7 @@ func start(t testing.TB, replace ...func(*backend)) *testNode {
 	n.Open(b, bridges, problems)
 
 	for _, fn := range replace {
-		fn(&n.backend)
+		fn(n.backend)
 	}
 	return n
 }
@@ -117,7 +118,7 @@ func startWithQueues(t *testing.T) *testNode {
 			`{"routing_key":"b/c","properties":{},"payload":"x","payload_encoding":"string"}`)
 	}
 
-	conn, err := n.broker.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "amqp"}, nil)
+	conn, err := n.backend.Broker.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "amqp"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +199,7 @@ func send(t testing.TB, method, url, user, password, body string) (int, string) 
 func TestShutdownWithIdleClient(t *testing.T) { synctest.Test(t, testShutdownWithIdleClient) }
 
 func testShutdownWithIdleClient(t *testing.T) {
-	s := NewServer(Config{Log: zerolog.Nop()})
+	s := NewServer(request.Config{Log: zerolog.Nop()})
 	near, far := net.Pipe()
 	defer near.Close()
 	l := &singleConnListener{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
@@ -275,7 +276,7 @@ func TestStatus(t *testing.T) {
 		}
 	}
 
-	if n := n.refused.Load(); n != 1 {
+	if n := n.backend.Refused.Load(); n != 1 {
 		t.Errorf("refused logins: got %d, want 1", n)
 	}
 

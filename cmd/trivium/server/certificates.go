@@ -7,7 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/protocols/admin"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/storage/background"
 )
@@ -67,13 +67,13 @@ func (r certReloader) warnIfExpired() {
 }
 
 // tlsListeners describes the certificates in use for the management API. The broker must be open.
-func (p *process) tlsListeners() (list []admin.TLSListener) {
+func (p *process) tlsListeners() (list []request.TLSListener) {
 	for _, b := range p.bound {
 		if !b.TLS {
 			continue
 		}
 
-		l := admin.TLSListener{
+		l := request.TLSListener{
 			Protocol: b.Name,
 			Address:  b.l.Addr().String(),
 			CertFile: p.config.TLS.Cert,
@@ -91,7 +91,7 @@ func (p *process) tlsListeners() (list []admin.TLSListener) {
 	}
 
 	if files, cluster := p.config.Cluster.Certificates(), p.broker.Node.Cluster; files != nil && cluster != nil {
-		l := admin.TLSListener{
+		l := request.TLSListener{
 			Protocol: "clustering",
 			Address:  string(p.config.Cluster.Listen),
 			CertFile: files.Cert,

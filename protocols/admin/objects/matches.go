@@ -1,0 +1,105 @@
+package objects
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
+)
+
+// matchPolicy returns the handler that reports what a policy would match, without setting the policy. The report needs
+// no filtering: it names only queues, topics and exchanges of the path's tenant, and the caller can list all of those.
+func matchPolicy(operator bool) request.Handler[api.PutPolicyRequest, *match.Report] {
+	return func(c *request.Caller, req *api.PutPolicyRequest) (*match.Report, error) {
+		c.RefusalRecorded = true // this is only a preview, so its errors are not recorded as refusals
+		p, err := req.Body.Policy(req.VHost, operator, req.Name)
+		if err != nil {
+			return nil, err
+		}
+
+		p.Author = policyAuthor(c, p.Tenant)
+		if err := guardPolicy(c, req.LossGuard, p); err != nil {
+			return nil, err
+		}
+
+		report, err := match.Policy(c.Ctx, c.Broker.View, p)
+		return &report, err
+	}
+}
+
+// StoredObjects implements match.Stored for an administrator.
+type StoredObjects struct{ Caller *request.Caller }
+
+// KafkaNames returns a tenant's transactional IDs if resource is of that type, and otherwise its consumer groups.
+func (s StoredObjects) KafkaNames(ctx context.Context, tenant string, resource kernel.ResourceType) (names []string, _ error) {
+	if resource == kernel.ResourceTransactionalID {
+		found, err := s.Caller.Broker.Transactions.List(ctx, tenant, transaction.Query{})
+		for i := range found {
+			names = append(names, found[i].ID)
+		}
+		return names, err
+	}
+
+	found, err := s.Caller.Broker.ConsumerGroups.ListOffsets(ctx, tenant)
+	for i := range found {
+		names = append(names, found[i].Name)
+	}
+	return names, err
+}
+
+// RetainedTopics lists only what the administrator's own permissions let it browse.
+func (s StoredObjects) RetainedTopics(ctx context.Context, tenant, filter string, fn func(topic string) bool) error {
+	conn, err := s.Caller.Connect(tenant)
+	if err != nil {
+		return nil // the administrator has no access to the tenant
+	}
+	defer conn.Close()
+
+	err = s.Caller.Broker.Retained.Browse(ctx, conn.Client, filter, "", func(topic string, _ *kernel.Record) bool {
+		return fn(topic)
+	})
+	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
+		return nil
+	}
+	return err
+}
+
+// Exceeds reports whether a topic takes more than bytes on disk and in the bucket, or cannot be measured.
+func (s StoredObjects) Exceeds(t *kernel.Topic, bytes int64) bool {
+	topics := []status.Topic{{Topic: t}}
+	s.Caller.Status.MeasureTopics(context.WithoutCancel(s.Caller.Ctx), topics) // a comparison may exceed the request's timeout
+	space := topics[0].Stats.GetSpace()
+	return topics[0].Stats == nil || space.GetDisk()+space.GetBucket() > bytes
+}
+
+// Activity returns the connections and MQTT sessions of a user.
+func (s StoredObjects) Activity(user string) (has match.Activity, _ error) {
+	c := s.Caller
+	for _, x := range Connections(c, &statuspb.ConnectionsRequest{User: []byte(user)}) {
+		has.Connections = append(has.Connections, string(x.Name))
+	}
+
+	l, err := NewSessionList(c, &api.ListMQTTSessionsRequest{User: user}, api.ListOptions{})
+	if err != nil {
+		return has, err
+	}
+	deadline := time.Now().Add(match.MaxTime)
+	for err == nil && !l.Done() && len(has.Sessions) < MaxIdentitySessions && time.Now().Before(deadline) {
+		var sessions []status.Session
+		sessions, err = l.Next(MaxIdentitySessions)
+		for _, s := range DescribeSessions(c, sessions, false) {
+			has.Sessions = append(has.Sessions, s.ClientID)
+		}
+	}
+	has.Partial = !l.Done() || len(l.scan.Missing) > 0
+	return has, nil
+}
+
+// MaxIdentitySessions is how many MQTT sessions a listing of identities examines.
+const MaxIdentitySessions = 2000

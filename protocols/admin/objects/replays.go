@@ -1,0 +1,226 @@
+package objects
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/request"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
+	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
+)
+
+func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, error) {
+	body := &req.Body
+	if (body.Queue == "") == (body.Exchange == nil) {
+		return nil, rest.BadRequest("a replay needs either a queue or an exchange as its target")
+	}
+	if err := c.Broker.Topology.CheckFinalized("a replay"); err != nil { // an older node would run it as another shovel
+		return nil, err
+	}
+
+	filter, err := parsePredicate(req.Conditions)
+	if err != nil {
+		return nil, err
+	}
+	source, addr, err := replaySource(c, req)
+	if err != nil {
+		return nil, err
+	}
+
+	spec := newMove(c, "replay", req.ObjectPath, api.MessageSelection{Filter: filter})
+	spec.Source = shovel.Endpoint{Protocol: shovel.Kafka, Tenant: req.VHost, Topic: source.Name, Predeclared: true}
+	spec.Target = replayTarget(c, cmp.Or(body.VHost, req.VHost), body)
+	spec.Replay, err = c.Bridges.Shovels.PlanReplay(c.Ctx, source, filter)
+	if err != nil {
+		return nil, err
+	}
+	if req.Unsettled {
+		spec.Replay.UnsettledIn = &addr.Group
+	}
+
+	// The permissions come first, so that a refusal reveals nothing about the target.
+	if err := c.Bridges.Shovels.CheckPut(&spec); err != nil {
+		return nil, err
+	}
+	result := &api.Replay{VHost: req.VHost}
+	result.Readers, err = checkReplayTarget(c, &spec.Target)
+	if err != nil {
+		return nil, err
+	}
+	result.Oldest, err = oldestAfter(c, filter.Since, source)
+	if err != nil {
+		return nil, err
+	}
+
+	if body.DryRun {
+		c.Audit(request.Fields{"dry_run": true})
+		return result, nil
+	}
+	result.Name = spec.Name
+	_, err = startMove(c, spec)
+	return result, err
+}
+
+// replaySource returns the topic that a replay reads, if the user may search it.
+func replaySource(c *request.Caller, req *api.ReplayRequest) (*kernel.Topic, kernel.ShareGroupAddress, error) {
+	addr, err := logAddress(c, req.LogPath)
+	if err != nil {
+		return nil, addr, err
+	}
+
+	err = c.WithConn(addr.Tenant, func(conn *broker.Conn) error {
+		_, err := c.Status.Browse(conn.Client, addr)
+		return err
+	})
+	if err != nil {
+		return nil, addr, err
+	}
+
+	topic, ok := c.Status.Topic(addr.Tenant, addr.Kind, addr.Topic)
+	if !ok || topic.Internal {
+		return nil, addr, rest.ErrNotFound
+	}
+	if req.Unsettled {
+		err = checkSettles(c, addr)
+	}
+	return topic.Topic, addr, err
+}
+
+// checkSettles refuses the condition "unsettled" for a log whose messages are never settled.
+func checkSettles(c *request.Caller, addr kernel.ShareGroupAddress) error {
+	q, ok := c.Status.Queue(addr.Tenant, metacache.QueueName(addr))
+	if !ok || metacache.QueueType(q.Topic, q.Spec) == kernel.Stream {
+		return rest.BadRequest("only a queue or a share group has unsettled messages, and a topic or a stream has not")
+	}
+	return nil
+}
+
+// replayTarget returns the endpoint for the target of a replay. A topic that is no queue is written as a Kafka producer
+// would write it.
+func replayTarget(c *request.Caller, vhost string, body *api.ReplaySettings) shovel.Endpoint {
+	target := shovel.Endpoint{Protocol: shovel.AMQP, Tenant: vhost, Exchange: body.Exchange, Key: body.Key, Predeclared: true}
+	_, isQueue := c.Status.Queue(vhost, body.Queue)
+	if _, isTopic := c.Status.Topic(vhost, kernel.Plain, body.Queue); isTopic && !isQueue {
+		target.Protocol, target.Topic = shovel.Kafka, body.Queue
+	} else {
+		target.Queue = body.Queue
+	}
+	return target
+}
+
+// checkReplayTarget refuses a target that is missing or compacted, and otherwise returns who reads it.
+func checkReplayTarget(c *request.Caller, target *shovel.Endpoint) (readers []string, err error) {
+	readers = []string{}
+	if target.Exchange != nil {
+		x, err := exchange(c, target.Tenant, *target.Exchange)
+		if err != nil {
+			return nil, topology.NoExchange(target.Tenant, *target.Exchange)
+		}
+		for _, row := range bindingsFrom(c, target.Tenant, x.Name) {
+			b := bindingInfo(c.Backend, &row)
+			readers = append(readers, fmt.Sprintf("%s '%s'", b.DestinationType, b.Destination))
+		}
+		slices.Sort(readers)
+		return slices.Compact(readers), nil
+	}
+
+	path := api.LogPath{ObjectPath: api.ObjectPath{VHost: target.Tenant, Name: target.Queue + target.Topic}, Kind: topicKinds[kernel.Plain]}
+	addr, err := logAddress(c, path)
+	topic, ok := c.Status.Topic(addr.Tenant, addr.Kind, addr.Topic)
+	if err != nil || !ok {
+		return nil, topology.NoQueue(target.Tenant, path.Name)
+	}
+	if err := shovel.CheckReplayTarget(topic.Topic); err != nil {
+		return nil, err
+	}
+
+	log, err := getLog(c, &path)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range log.Groups {
+		if g.TopicKind == path.Kind && (g.Kind != "queue" || g.Members > 0) {
+			readers = append(readers, fmt.Sprintf("%s '%s'", readerKinds[g.Kind], g.Name))
+		}
+	}
+	if log.Omitted > 0 {
+		readers = append(readers, fmt.Sprintf("%d more groups", log.Omitted))
+	}
+	return readers, nil
+}
+
+// readerKinds has a phrase for each api.LogGroup.Kind.
+var readerKinds = map[string]string{
+	"queue":  "the consumers of queue",
+	"share":  "share group",
+	"route":  "route",
+	"kafka":  "consumer group",
+	"replay": "stream consumer",
+}
+
+// oldestAfter returns the RFC 3339 time from which the history of all the topics is complete, if that is after since.
+// Otherwise, and if since is 0, it returns "". since is in Unix milliseconds.
+func oldestAfter(c *request.Caller, since int64, topics ...*kernel.Topic) (string, error) {
+	if since == 0 {
+		return "", nil
+	}
+
+	var oldest int64
+	for _, topic := range topics {
+		start, err := c.Status.HistoryStart(c.Ctx, topic)
+		if err != nil {
+			return "", err
+		}
+		oldest = max(oldest, start)
+	}
+	if oldest <= since {
+		return "", nil
+	}
+	return time.UnixMilli(oldest).UTC().Format(time.RFC3339Nano), nil
+}
+
+// reportOldest sets api.OldestHeader after a rewind to the time since, in Unix milliseconds. The rewind has succeeded, so
+// a failure only leaves the header out.
+func reportOldest(c *request.Caller, req *api.RewindRequest, since int64) {
+	var topics []*kernel.Topic
+	if c.Header().Get(api.GroupKindHeader) == "" {
+		if q, err := queue(c, req.VHost, req.Name); err == nil {
+			topics = append(topics, q.Topic)
+		}
+	}
+	for _, name := range rewoundTopics(c, req) {
+		if topic, ok := c.Status.Topic(req.VHost, kernel.Plain, name); ok {
+			topics = append(topics, topic.Topic)
+		}
+	}
+
+	if oldest, _ := oldestAfter(c, since, topics...); oldest != "" {
+		c.Header().Set(api.OldestHeader, oldest)
+	}
+}
+
+// rewoundTopics returns the topics in which a rewind has moved a Kafka consumer group.
+func rewoundTopics(c *request.Caller, req *api.RewindRequest) (names []string) {
+	switch {
+	case c.Header().Get(api.GroupKindHeader) == "":
+		return nil
+	case req.Body.Topic != "":
+		return []string{req.Body.Topic}
+	}
+
+	groups, _ := kafkaGroupsOf(c, req.VHost, req.Name)
+	for _, g := range groups {
+		for _, p := range g.Partitions {
+			names = append(names, p.Topic)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
