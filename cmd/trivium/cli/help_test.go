@@ -4,9 +4,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 )
 
 var (
@@ -19,7 +20,7 @@ var (
 func parseExample(line string) (*cobra.Command, error) {
 	match := exampleLine.FindStringSubmatch(line)
 	if match == nil {
-		return nil, usage("it does not run trivium")
+		return nil, command.Usagef("it does not run trivium")
 	}
 	words := shellWord.FindAllString(match[1], -1)
 	for i := range words {
@@ -33,7 +34,7 @@ func parseExample(line string) (*cobra.Command, error) {
 	if err := cmd.ParseFlags(rest); err != nil {
 		return nil, err
 	}
-	if err := refuseIgnoredFlags(cmd, nil); err != nil {
+	if err := command.RefuseIgnoredFlags(cmd, nil); err != nil {
 		return nil, err
 	}
 	return cmd, cmd.ValidateArgs(cmd.Flags().Args())
@@ -57,24 +58,8 @@ func TestEveryCommandWithArgumentsHasAnExampleThatParses(t *testing.T) {
 	}
 
 	for path := range examples {
-		if cmd, _, _ := root().Find(strings.Fields(path)); commandPath(cmd) != path {
+		if cmd, _, _ := root().Find(strings.Fields(path)); command.CommandPath(cmd) != path {
 			t.Errorf("got examples for %q, want only those of commands", path)
-		}
-	}
-}
-
-func TestWrapBreaksOnlyBetweenWords(t *testing.T) {
-	const text = "  Detail: Its consumers keep returning or rejecting messages." + nextLine + "Cause: queue 'größe' is full."
-	for width := 20; width < 80; width++ {
-		got := wrap(text, width)
-
-		if strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(text), " ") {
-			t.Fatalf("width %d: got %q, want the same words", width, got)
-		}
-		for line := range strings.SplitSeq(got, "\n") {
-			if utf8.RuneCountInString(line) > width {
-				t.Errorf("width %d: got the line %q, want it to fit", width, line)
-			}
 		}
 	}
 }

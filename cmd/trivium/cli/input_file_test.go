@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 )
 
 func TestOversizedFilesAreRefused(t *testing.T) {
@@ -23,7 +25,7 @@ func TestOversizedFilesAreRefused(t *testing.T) {
 	}
 
 	for _, verb := range []string{"import", "diff", "apply"} {
-		for size, want := range map[int64]string{maxDefinitions + 1: "limit of 64 MiB", maxYAMLDefinitions + 1: "limit of 16 MiB"} {
+		for size, want := range map[int64]string{64<<20 + 1: "limit of 64 MiB", 16<<20 + 1: "limit of 16 MiB"} {
 			requests, _, err := run(t, http.StatusOK, "{}", "", "definitions", verb, sparse(size))
 
 			if err == nil || !strings.Contains(err.Error(), want) || len(requests) > 0 {
@@ -32,10 +34,8 @@ func TestOversizedFilesAreRefused(t *testing.T) {
 		}
 	}
 
-	pub := pubCommand()
-	pub.SilenceErrors = true
-	pub.SilenceUsage = true
-	pub.SetArgs([]string{"jobs", "--file", sparse(maxMessageFile + 1)})
+	pub := root()
+	pub.SetArgs([]string{"pub", "jobs", "--file", sparse(256<<20 + 1)})
 	if err := pub.ExecuteContext(context.Background()); err == nil || !strings.Contains(err.Error(), "larger than the limit") {
 		t.Errorf("pub --file: got %v, want the limit", err)
 	}
@@ -43,7 +43,7 @@ func TestOversizedFilesAreRefused(t *testing.T) {
 
 func TestInputWithoutASizeIsReadUpToTheLimit(t *testing.T) {
 	for text, wantErr := range map[string]bool{"1234": false, "12345": true} {
-		got, err := readUpTo(iotest.OneByteReader(strings.NewReader(text)), "the pipe", 4)
+		got, err := command.ReadUpTo(iotest.OneByteReader(strings.NewReader(text)), "the pipe", 4)
 
 		if (err != nil) != wantErr || (err == nil && string(got) != text) {
 			t.Errorf("%q with a limit of 4: got %q and %v, want an error: %v", text, got, err, wantErr)

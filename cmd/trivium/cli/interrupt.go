@@ -5,10 +5,11 @@ import (
 	"errors"
 	"os"
 	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 )
 
 const (
@@ -38,32 +39,22 @@ var afterInterrupt = map[string]string{
 	"recover": "the command has stopped, and a repair may be unfinished; repeat the command before you start the node",
 }
 
-// interruptedError is the error of a command that a signal has ended. It says what becomes of the command's work.
-type interruptedError struct{ error }
-
-// catchInterrupt returns a context that ends at the first SIGINT or SIGTERM. The second one kills the process.
-func catchInterrupt(ctx context.Context) (_ context.Context, stop func()) {
-	ctx, stop = signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop)
-	return ctx, stop
-}
-
 // explainInterrupts makes cmd and its subcommands return their texts of afterInterrupt at a signal.
 func explainInterrupts(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		explainInterrupts(sub)
 	}
-	text, listed := afterInterrupt[commandPath(cmd)]
+	text, listed := afterInterrupt[command.CommandPath(cmd)]
 	if !listed {
 		return
 	}
 
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if isOn(cmd, "dry-run") || isOn(cmd, "check") { // it changes nothing
+		if command.IsOn(cmd, "dry-run") || command.IsOn(cmd, "check") { // it changes nothing
 			return run(cmd, args)
 		}
-		interrupted, stop := catchInterrupt(context.Background())
+		interrupted, stop := command.CatchInterrupt(context.Background())
 		defer stop()
 
 		// The command may be waiting for an answer at the terminal, or reading a disk. It ends with the process.
@@ -73,7 +64,7 @@ func explainInterrupts(cmd *cobra.Command) {
 		case err := <-result:
 			return err
 		case <-interrupted.Done():
-			return interruptedError{errors.New("interrupted; " + text)}
+			return command.InterruptedError{Err: errors.New("interrupted; " + text)}
 		}
 	}
 }

@@ -9,30 +9,6 @@ import (
 	"testing"
 )
 
-func TestChoiceAmongTheNodesOfAProfile(t *testing.T) {
-	pending, down := readiness{}, readiness{err: io.EOF}
-	unready, ready := readiness{answered: true}, readiness{answered: true, ready: true}
-
-	for _, c := range []struct {
-		nodes  []readiness
-		isLate bool
-		want   int
-	}{
-		{[]readiness{ready, pending}, false, 0},
-		{[]readiness{down, unready, ready, ready}, false, 2},
-		{[]readiness{pending, ready}, false, -1},
-		{[]readiness{pending, ready}, true, 1},
-		{[]readiness{unready, pending}, false, -1},
-		{[]readiness{unready, pending}, true, 0},
-		{[]readiness{down, unready, unready}, false, 1},
-		{[]readiness{down, pending}, true, -1},
-	} {
-		if got := bestNode(c.nodes, c.isLate); got != c.want {
-			t.Errorf("choice among %+v, late %t: got %d, want %d", c.nodes, c.isLate, got, c.want)
-		}
-	}
-}
-
 func TestProfileInAnOutage(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", "")

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
@@ -101,7 +102,7 @@ func commandReference(root *cobra.Command) string {
 	var page strings.Builder
 	page.WriteString(referenceIntro)
 	fmt.Fprintf(&page, "\nThe commands that manage a running broker use its HTTP API, and share these flags:\n\n%s",
-		indent(withPlainBooleans(shared).FlagUsages()))
+		indent(command.WithPlainBooleans(shared).FlagUsages()))
 
 	for _, group := range commandGroups {
 		fmt.Fprintf(&page, "\n## %s\n", group.title)
@@ -160,7 +161,7 @@ func ownFlags(cmd *cobra.Command, shared *pflag.FlagSet) (help string, hasSettin
 			own.AddFlag(f)
 		}
 	})
-	return withPlainBooleans(&own).FlagUsages(), hasSettings
+	return command.WithPlainBooleans(&own).FlagUsages(), hasSettings
 }
 
 // indent returns text as a Markdown code block.

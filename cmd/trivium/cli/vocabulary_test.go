@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
@@ -168,7 +169,7 @@ func TestOnlyTheDelayHeaderTakesADuration(t *testing.T) {
 		"delay=1h":     "1h",
 	} {
 		name, value, _ := strings.Cut(header, "=")
-		if got := convertHeader(name, value); got != want {
+		if got := command.ConvertHeader(name, value); got != want {
 			t.Errorf("--header %s: got the value %q, want %q", header, got, want)
 		}
 	}

@@ -1,0 +1,120 @@
+package remote
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// findPage is a response of the find API whose messages stay encoded, to be printed as the node sent them.
+type findPage struct {
+	api.FindResult
+	Messages command.RawList `json:"messages"`
+}
+
+func findCommand(a *command.App) *cobra.Command {
+	var s searchFlags
+	var messageID, correlationID string
+	cmd := a.Verb("find [TEXT]", "Find a message in all queues and topics, and show what became of it", 0, 1,
+		func(c *command.Client, args []string) error {
+			conditions, err := s.conditions(args, time.Now())
+			if err != nil {
+				return err
+			}
+			query := &api.FindRequest{
+				TenantPath:    a.SelectedTenant(),
+				Conditions:    conditions,
+				MessageID:     messageID,
+				CorrelationID: correlationID,
+				Cursor:        s.cursor,
+			}
+			return find(a, c, query, s.limit)
+		})
+
+	cmd.Example = "  trivium find 4711\n  trivium find --message-id order-4711 --since 2h\n" +
+		"  trivium find --traceparent 4bf92f3577b34da6a3ce929d0e0e4736 -o json"
+	s.register(cmd, "arrived")
+	cmd.Flags().StringVar(&messageID, "message-id", "", "message `ID`")
+	cmd.Flags().StringVar(&correlationID, "correlation-id", "", "correlation `ID`")
+	return cmd
+}
+
+// find searches for a message and prints up to limit copies of it, in the order of their arrival. A copy is the message
+// as stored in one queue or topic. If the search fails, find still prints the copies found so far. It returns an error
+// if a queue or topic could not be searched.
+func find(a *command.App, c *command.Client, query *api.FindRequest, limit int) error {
+	query.Truncate = new(shownPayload(a))
+	isFromStart := query.Cursor == ""
+	rows, denied, err := collectCopies(c, query, limit)
+	if err != nil && len(rows) == 0 {
+		return err
+	}
+
+	printCursor(query.Cursor)
+	copies := make([]foundCopy, len(rows))
+	for i, row := range rows {
+		copies[i].row = row
+		if err := json.Unmarshal(row, &copies[i]); err != nil {
+			return fmt.Errorf("decode a message: %w", err)
+		}
+	}
+
+	slices.SortStableFunc(copies, compareArrival)
+	if a.Format == "table" {
+		if denied > 0 {
+			a.Say("Queues and topics that you may not read were left out: %d.", denied)
+		}
+		isWhole := err == nil && denied == 0 && isFromStart && query.Cursor == "" && query.Until == ""
+		return errors.Join(err, printCopies(a.Out, copies, isWhole))
+	}
+
+	for i := range copies {
+		rows[i] = copies[i].row
+	}
+	return errors.Join(err, a.Print(rows, nil))
+}
+
+// collectCopies requests pages of results until it has limit copies or the search ends. A limit of 0 means no limit. It
+// leaves the cursor for the next page in query.Cursor. denied counts the queues and topics that the user may not read.
+func collectCopies(c *command.Client, query *api.FindRequest, limit int) (found command.RawList, denied int, err error) {
+	const steps = 1000 // progress units per queue or topic
+	var scanned, undecoded int64
+	defer func() { printUndecoded(undecoded) }()
+	p := apiclient.NewProgress("searching", func(done, total int64) string {
+		return fmt.Sprintf("%d of %d queues and topics, %d messages, %d found", done/steps, total/steps, scanned, len(found))
+	})
+	defer p.Finish()
+
+	var skipped []error
+	for limit == 0 || len(found) < limit {
+		query.Count = new(nextPageSize(limit, len(found)))
+		var page findPage
+		if err := getSearchPage(c, api.FindMessages.Call(*query), &page); err != nil {
+			return found, denied, errors.Join(append(skipped, err)...)
+		}
+
+		found = append(found, page.Messages...)
+		scanned += page.Scanned
+		denied += page.Denied
+		undecoded += page.Undecoded
+		for _, s := range page.Skipped {
+			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", placeText(s.Kind, s.Name), s.Reason))
+		}
+
+		query.Cursor = page.Cursor
+		if page.Cursor == "" {
+			break
+		}
+		p.Update(int64(page.Position*steps), page.Total*steps)
+	}
+
+	return found, denied, errors.Join(skipped...)
+}

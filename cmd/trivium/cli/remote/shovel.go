@@ -1,0 +1,267 @@
+package remote
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
+	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/storage/wakeup"
+)
+
+// findShovel replaces a 404 error with an error that names the missing shovel. It returns other errors unchanged.
+func findShovel(a *command.App, name string, err error) error {
+	if apiclient.IsNotFound(err) {
+		return &apiclient.Error{
+			Status: http.StatusNotFound,
+			Reason: fmt.Sprintf("shovel '%s' not found in tenant '%s'", name, cmp.Or(a.Tenant, command.DefaultTenant)),
+		}
+	}
+	return err
+}
+
+func shovelCommand(a *command.App) *cobra.Command {
+	list := a.ListCommand("List shovels and moves", command.ByTenant(api.ListShovels), []command.Column{
+		{"tenant", "vhost"}, {"name", "name"}, {"state", "state"}, {"moved", "forwarded"},
+		{"dead-letters", "dead_lettered"}, {"lag", "lag"}, {"reason", "reason"},
+		command.WideOnly, {"filtered", "filtered"}, {"unroutable", "unroutable"}, {"from", "src_uri"},
+		{"to", "dest_uri"},
+	})
+	describe := a.Verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *command.Client, args []string) error {
+		return findShovel(a, args[0], describe(a, c, api.GetShovel.Call(a.Object(args[0])), shovelSections))
+	})
+
+	change := func(verb, short string, op api.Operation[api.ObjectPath, api.NoContent]) *cobra.Command {
+		return a.Verb(verb+" NAME", short, 1, 1, func(c *command.Client, args []string) error {
+			return findShovel(a, args[0], c.Change(op.Call(a.Object(args[0]))))
+		})
+	}
+	remove := a.Verb("delete NAME", "Delete a shovel, or cancel a move; a dead-letter queue with messages stays", 1, 1,
+		func(c *command.Client, args []string) error {
+			return findShovel(a, args[0], c.Change(api.DeleteShovel.Call(a.Object(args[0]))))
+		})
+	return command.Noun("shovel", "Move messages within the cluster, to and from other brokers, or to webhooks", list,
+		setShovel(a), describe,
+		change("start", "Start a stopped shovel", api.StartShovel),
+		change("stop", "Stop a shovel, which keeps its position", api.StopShovel), remove)
+}
+
+func setShovel(a *command.App) *cobra.Command {
+	var stopped bool
+	var user string
+	var filter filterFlags
+	cmd := a.Verb("set NAME KEY=VALUE...", "Create or replace a shovel, with the keys of RabbitMQ's dynamic shovels", 2, 64,
+		func(c *command.Client, args []string) error {
+			value, err := command.Arguments(args[1:])
+			if err != nil {
+				return command.Usagef("each setting must be KEY=VALUE") // err would quote a password
+			}
+
+			command.ConvertDurations(value)
+			if spec := filter.spec(); !spec.IsZero() {
+				if value["src-filter"] != nil {
+					return command.Usagef("give either src-filter or the flags that select messages")
+				}
+				value["src-filter"] = spec
+			}
+
+			tenant := cmp.Or(a.Tenant, command.DefaultTenant)
+			if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
+				value["dead-letter-queue"] = string(raw)
+			}
+			for _, side := range []string{"src", "dest"} {
+				for _, key := range []string{"queue", "exchange", "exchange-key", "topic"} { // a name may look like a number
+					if raw, ok := value[side+"-"+key].(json.RawMessage); ok && raw[0] != '"' {
+						value[side+"-"+key] = string(raw)
+					}
+				}
+				if value[side+"-uri"] == nil {
+					scheme := "amqp"
+					if protocol, _ := value[side+"-protocol"].(string); protocol == "mqtt" || protocol == "kafka" {
+						scheme = protocol
+					}
+					value[side+"-uri"] = scheme + ":///" + url.PathEscape(tenant)
+				}
+			}
+
+			settings := api.ShovelSettings{Stopped: definitions.Bool(stopped), User: user}
+			if err := c.PutShovel(a.Object(args[0]), value, settings); err != nil {
+				return err
+			}
+			var status struct{ Warning string }
+			_ = c.Do(api.GetShovel.Call(a.Object(args[0])), &status) // it may have finished already
+			if status.Warning != "" {
+				fmt.Fprintln(os.Stderr, "trivium: warning:", command.Cell(apiclient.SayTenant(status.Warning)))
+			}
+			return nil
+		})
+
+	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant. An http or https URI as the target is a webhook.\n" +
+		"The flags that select messages apply to an exchange, a topic or an MQTT filter as the source."
+	cmd.Example = `  trivium shovel set orders src-uri=amqp://app:secret@rabbitmq/shop src-queue=orders dest-queue=orders
+  trivium shovel set sensors src-uri=mqtt://mosquitto 'src-topic=sensors/#' dest-protocol=mqtt
+  trivium shovel set events src-uri=kafka://kafka:9092 src-topic=events dest-protocol=kafka dest-topic=events
+  trivium shovel set alarms src-protocol=mqtt 'src-topic=alarms/#' --field level=high dest-uri=https://example.com/hook dest-timeout=30s`
+	filter.addTo(cmd)
+	cmd.Flags().BoolVar(&stopped, "stopped", false, "define the shovel without starting it")
+	cmd.Flags().StringVar(&user, "run-as", "", "`user` whose permissions apply (default: you); only for administrators")
+	return cmd
+}
+
+// filterFlags select the messages of a shovel or a move.
+type filterFlags struct {
+	filter          predicate.Spec
+	headers, fields []string
+}
+
+func (m *filterFlags) spec() predicate.Spec {
+	spec := m.filter
+	spec.Headers, spec.Fields = predicate.ParseConditions(m.headers), predicate.ParseConditions(m.fields)
+	return spec
+}
+
+// check refuses an empty --text or --key, which would select every message. An unset variable in a script easily causes
+// that mistake.
+func (m *filterFlags) check(cmd *cobra.Command, _ []string) error {
+	changed := cmd.Flags().Changed
+	switch {
+	case changed("text") && m.filter.Text == "":
+		return command.Usagef("an empty --text has no effect, so all messages would be selected")
+	case changed("key") && m.filter.Key == "":
+		return command.Usagef("an empty --key has no effect, so all messages would be selected")
+	case m.filter.IgnoreCase && m.filter.Text == "":
+		return errCaseWithoutText
+	}
+	return nil
+}
+
+func (m *filterFlags) addTo(cmd *cobra.Command) {
+	cmd.PreRunE = m.check
+
+	f := cmd.Flags()
+	f.StringVar(&m.filter.Text, "text", "", "only messages with this `text` in the payload, key or header values")
+	f.BoolVarP(&m.filter.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")
+	f.StringVar(&m.filter.Key, "key", "", "only messages with this record `key` or routing key")
+	f.StringArrayVar(&m.headers, "header", nil, "only messages with the header or property `NAME[=VALUE]`; may be repeated")
+	f.StringArrayVar(&m.fields, "field", nil,
+		"only messages with `PATH[=VALUE]` in a JSON payload; also !=, <, <=, > and >=; may be repeated")
+}
+
+// moveFlags are the flags that queue move and queue redrive share.
+type moveFlags struct {
+	filterFlags
+	detach bool
+}
+
+func (m *moveFlags) addTo(cmd *cobra.Command) {
+	m.filterFlags.addTo(cmd)
+	cmd.Flags().BoolVar(&m.detach, "detach", false, "print the name of the shovel that does the work, and do not wait")
+}
+
+func moveMessages(a *command.App) *cobra.Command {
+	var flags moveFlags
+	var toExchange, failing bool
+	var key, tenant string
+	var cmd *cobra.Command
+	cmd = a.Verb("move NAME TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2,
+		func(c *command.Client, args []string) error {
+			body := api.MoveSettings{VHost: tenant, Failing: failing, MessageSelection: api.MessageSelection{Filter: flags.spec()}}
+			if toExchange {
+				body.Exchange = &args[1]
+			} else {
+				body.Queue = args[1]
+			}
+			if cmd.Flags().Changed("routing-key") {
+				body.Key = &key
+			}
+			return runMove(a, c, api.MoveMessages.Call(api.MoveRequest{ObjectPath: a.Object(args[0]), Body: body}), &flags)
+		})
+
+	flags.addTo(cmd)
+	cmd.Flags().BoolVar(&failing, "failing", false, "move only the messages that have exceeded the default delivery limit")
+	cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "TARGET is an exchange")
+	cmd.Flags().StringVar(&key, "routing-key", "", "routing `key` for the exchange (default: that of each message)")
+	cmd.Flags().StringVar(&tenant, "to-tenant", "", "`tenant` of TARGET (default: that of NAME)")
+	return cmd
+}
+
+func redriveMessages(a *command.App) *cobra.Command {
+	var flags moveFlags
+	cmd := a.Verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1,
+		func(c *command.Client, args []string) error {
+			body := api.MessageSelection{Filter: flags.spec()}
+			return runMove(a, c, api.Redrive.Call(api.RedriveRequest{ObjectPath: a.Object(args[0]), Body: body}), &flags)
+		})
+	flags.addTo(cmd)
+	return cmd
+}
+
+// pollInterval is how often a command asks for the progress of shovels.
+const pollInterval = 200 * time.Millisecond
+
+// runMove starts a move and waits until it has finished.
+func runMove(a *command.App, c *command.Client, start api.Call, flags *moveFlags) error {
+	var row json.RawMessage
+	if err := c.Do(start, &row); err != nil {
+		return err
+	}
+
+	var move api.Shovel
+	if err := json.Unmarshal(row, &move); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
+	}
+
+	name := move.Name
+	if flags.detach {
+		_, err := fmt.Fprintln(a.Out, name)
+		return err
+	}
+
+	for reason := ""; move.State != "finished"; {
+		if !wakeup.Sleep(c.Ctx, pollInterval) {
+			return c.Ctx.Err()
+		}
+		if err := c.Do(api.GetShovel.Call(a.Object(name)), &row); err != nil {
+			return fmt.Errorf("follow shovel '%s': %w", name, findShovel(a, name, err))
+		}
+
+		// Unmarshal leaves absent fields as they are, so the previous status must be cleared.
+		move = api.Shovel{}
+		if err := json.Unmarshal(row, &move); err != nil {
+			return fmt.Errorf("unexpected response from the node: %w", err)
+		}
+
+		if move.Reason != reason && move.Reason != "" && a.Format == "table" {
+			reason = move.Reason
+			cancel := kernel.Command(a.SelectedTenant().VHost, []string{"shovel", "delete"}, name)
+			fmt.Fprintf(a.Out, "waiting: %s; `%s` cancels the %s\n", command.Cell(apiclient.SayTenant(reason)), cancel, move.Type)
+		}
+	}
+
+	done, left := "moved", "in the queue"
+	if move.Type == "replay" {
+		done, left = "replayed", "out"
+	}
+	if a.Format == "table" {
+		a.Say("%s %s", done, apiclient.MessageCount(int64(move.Moved)))
+	} else if err := a.PrintOne(row); err != nil {
+		return err
+	}
+	// The move has finished, but the exit code must show that messages were left behind.
+	if move.Refused > 0 {
+		return fmt.Errorf("left %s %s; the last refusal: %s", apiclient.MessageCount(int64(move.Refused)), left,
+			command.Cell(move.LastError))
+	}
+	return nil
+}
