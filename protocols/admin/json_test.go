@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func TestLenientJSONTypes(t *testing.T) {
-	var f definitions.Bool
+	var f api.Bool
 	for text, want := range map[string]bool{`true`: true, `"true"`: true, `false`: false, `"false"`: false, `null`: false} {
 		if err := json.Unmarshal([]byte(text), &f); err != nil || bool(f) != want {
 			t.Errorf("%s: %v %v", text, f, err)
@@ -33,7 +33,7 @@ func TestLenientJSONTypes(t *testing.T) {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
 
-	var tags definitions.Tags
+	var tags api.Tags
 	for text, want := range map[string]string{`"a, b,,"`: "a b", `["a","b"]`: "a b", `""`: "", `[]`: ""} {
 		if err := json.Unmarshal([]byte(text), &tags); err != nil || strings.Join(tags, " ") != want {
 			t.Errorf("%s: %q %v", text, tags, err)

@@ -21,7 +21,7 @@ import (
 const statisticsWait = 7 * time.Second
 
 // compareDefinitions compares a file with Trivium.
-func (m *migration) compareDefinitions(file definitionsFile) (*definitions.Comparison, error) {
+func (m *migration) compareDefinitions(file definitionsFile) (*api.DefinitionsComparison, error) {
 	text, err := json.Marshal(file)
 	if err != nil {
 		return nil, fmt.Errorf("encode the definitions: %w", err)
@@ -89,7 +89,7 @@ func (m *migration) differences() (lines []string, err error) {
 
 // isOwnObject reports whether an object that only Trivium has is expected there, because the migration itself needs the
 // object, or because it is a tenant that --tenant does not select.
-func (m *migration) isOwnObject(u *definitions.Unlisted) bool {
+func (m *migration) isOwnObject(u *api.UnlistedObject) bool {
 	switch u.Kind {
 	case "user", "permission":
 		return u.Name == m.c.User
@@ -104,16 +104,16 @@ func (m *migration) isOwnObject(u *definitions.Unlisted) bool {
 // describeChange returns the line about a change that would make Trivium match RabbitMQ, or "" if the change does not
 // count as a difference. Owners and the fields paused and stopped do not count: RabbitMQ has neither owners nor paused
 // queues, and the migration stops the shovels itself.
-func (m *migration) describeChange(change *definitions.Change) string {
+func (m *migration) describeChange(change *api.DefinitionsChange) string {
 	switch {
 	case m.DryRun && isImported(change):
 		return ""
-	case change.Action == definitions.Create:
+	case change.Action == api.ActionCreate:
 		return change.Object() + " is missing in Trivium"
 	}
 
-	change.Differences = slices.DeleteFunc(change.Differences, func(d definitions.Difference) bool {
-		return d.IsOfOwner() || d.Field == "paused" || d.Field == "stopped"
+	change.Differences = slices.DeleteFunc(change.Differences, func(d api.DefinitionsDifference) bool {
+		return definitions.IsOfOwner(d) || d.Field == "paused" || d.Field == "stopped"
 	})
 	if len(change.Differences) == 0 {
 		return ""

@@ -26,7 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/support/wait"
-	"github.com/trivium-mq/trivium/protocols/bridge/migration"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 var kafkaPrefix = flag.String("kafka", "", "directory with the jars of Apache Kafka; see `make test-migration`")
@@ -371,20 +371,20 @@ func (s *side) finish(topics ...string) string {
 
 // finishRequest is the body of a request to finish.
 type finishRequest struct {
-	Topics  []string           `json:"topics"`
-	Reading *migration.Reading `json:"reading"`
-	Keep    []string           `json:"keep_offsets"`
-	Take    []string           `json:"take_offsets"`
+	Topics  []string              `json:"topics"`
+	Reading *api.MigrationReading `json:"reading"`
+	Keep    []string              `json:"keep_offsets"`
+	Take    []string              `json:"take_offsets"`
 }
 
-func (s *side) compare(req finishRequest) (report migration.Report) {
+func (s *side) compare(req finishRequest) (report api.MigrationReport) {
 	s.t.Helper()
 	harness.Must(s.t, json.Unmarshal([]byte(s.at.API().Must(s.t, http.MethodPost, apiPath+"/finish", req)), &report))
 	return report
 }
 
 // reading returns the first of the two readings of a finish.
-func (s *side) reading(topics ...string) *migration.Reading {
+func (s *side) reading(topics ...string) *api.MigrationReading {
 	s.t.Helper()
 	return s.compare(finishRequest{Topics: topics}).Reading
 }

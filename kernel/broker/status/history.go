@@ -17,19 +17,19 @@ const (
 	pastEvery = 12
 )
 
-// HistoryPoint holds the cluster's totals at one time. It is an element of GET /api/history.
+// HistoryPoint holds the cluster's totals at one time.
 type HistoryPoint struct {
-	Time      int64                             `json:"timestamp"` // Unix milliseconds
-	Ready     int64                             `json:"messages_ready"`
-	Unacked   int64                             `json:"messages_unacknowledged"`
-	Protocols map[kernel.Protocol]ProtocolPoint `json:"protocols"`
+	Time      int64 // Unix milliseconds
+	Ready     int64
+	Unacked   int64
+	Protocols map[kernel.Protocol]ProtocolPoint
 }
 
 // ProtocolPoint holds one protocol's traffic. Rates are messages per second.
 type ProtocolPoint struct {
-	PublishRate float64 `json:"publish_rate"`
-	DeliverRate float64 `json:"deliver_rate"`
-	Connections int64   `json:"connections"`
+	PublishRate float64
+	DeliverRate float64
+	Connections int64
 }
 
 // history holds the points of the last hour. It is safe for concurrent use.

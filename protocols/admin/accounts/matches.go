@@ -4,22 +4,23 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/admin/objects"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
-func matchRules(c *request.Caller, req *api.RulesRequest) (*match.Report, error) {
+func matchRules(c *request.Caller, req *api.RulesRequest) (*api.MatchReport, error) {
 	c.RefusalRecorded = true
 	req.Body.VHost, req.Body.User = req.VHost, req.User
-	set, err := req.Body.Parse()
+	set, err := definitions.ParseRuleSet(&req.Body)
 	if err != nil {
 		return nil, err
 	}
 	return reportMatches(c, set, ""), nil
 }
 
-func matchRoleRules(c *request.Caller, req *api.RoleRulesRequest) (*match.Report, error) {
+func matchRoleRules(c *request.Caller, req *api.RoleRulesRequest) (*api.MatchReport, error) {
 	c.RefusalRecorded = true
 	set, err := parseRoleRules(req)
 	if err != nil {
@@ -28,7 +29,7 @@ func matchRoleRules(c *request.Caller, req *api.RoleRulesRequest) (*match.Report
 	return reportMatches(c, set, req.Name), nil
 }
 
-func reportMatches(c *request.Caller, set kernel.RuleSet, role string) *match.Report {
+func reportMatches(c *request.Caller, set kernel.RuleSet, role string) *api.MatchReport {
 	return new(match.Rules(c.Ctx, c.Broker.View, match.RuleQuery{
 		Rules:          set,
 		Role:           role,
@@ -38,7 +39,7 @@ func reportMatches(c *request.Caller, set kernel.RuleSet, role string) *match.Re
 	}))
 }
 
-func matchRevocation(c *request.Caller, req *api.UserPath) (*match.Report, error) {
+func matchRevocation(c *request.Caller, req *api.UserPath) (*api.MatchReport, error) {
 	if err := users.CheckExternalUser(req.User); err != nil {
 		return nil, err
 	}

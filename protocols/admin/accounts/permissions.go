@@ -11,32 +11,32 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-func describePermission(p *kernel.Permission) definitions.Permission {
-	return definitions.Permission{User: p.User, VHost: p.Tenant, Configure: p.Configure, Write: p.Write, Read: p.Read}
+func describePermission(p *kernel.Permission) api.Permission {
+	return api.Permission{User: p.User, VHost: p.Tenant, Configure: p.Configure, Write: p.Write, Read: p.Read}
 }
 
 // permissionRows returns the response with the permissions that match want.
-func permissionRows(c *request.Caller, want func(kernel.Permission) bool) *rest.Rows[definitions.Permission] {
+func permissionRows(c *request.Caller, want func(kernel.Permission) bool) *rest.Rows[api.Permission] {
 	rows := slices.DeleteFunc(c.Broker.Permissions(), func(p kernel.Permission) bool { return !want(p) })
 	return rest.List(rows, func(p *kernel.Permission) string { return p.User }, describePermission)
 }
 
-func listPermissions(c *request.Caller, _ *api.NoParameters) (*rest.Rows[definitions.Permission], error) {
+func listPermissions(c *request.Caller, _ *api.NoParameters) (*rest.Rows[api.Permission], error) {
 	return permissionRows(c, func(kernel.Permission) bool { return true }), nil
 }
 
-func userPermissions(c *request.Caller, req *api.UserPath) (*rest.Rows[definitions.Permission], error) {
+func userPermissions(c *request.Caller, req *api.UserPath) (*rest.Rows[api.Permission], error) {
 	return permissionRows(c, func(p kernel.Permission) bool { return p.User == req.User }), nil
 }
 
-func vhostPermissions(c *request.Caller, req *api.TenantPath) (*rest.Rows[definitions.Permission], error) {
+func vhostPermissions(c *request.Caller, req *api.TenantPath) (*rest.Rows[api.Permission], error) {
 	if !c.Topology.HasTenant(req.VHost) {
 		return nil, rest.ErrNotFound
 	}
 	return permissionRows(c, func(p kernel.Permission) bool { return p.Tenant == req.VHost }), nil
 }
 
-func getPermission(c *request.Caller, req *api.TenantUserPath) (*definitions.Permission, error) {
+func getPermission(c *request.Caller, req *api.TenantUserPath) (*api.Permission, error) {
 	p, err := c.Broker.Permission(req.VHost, req.User)
 	if err != nil {
 		return nil, rest.ErrNotFound
@@ -82,8 +82,8 @@ func deletePermission(c *request.Caller, req *api.TenantUserPath) (api.NoContent
 	return api.NoContent{}, err
 }
 
-func describeTopicPermission(p *kernel.TopicPermission) definitions.TopicPermission {
-	return definitions.TopicPermission{User: p.User, VHost: p.Tenant, Exchange: p.Exchange, Write: p.Write, Read: p.Read}
+func describeTopicPermission(p *kernel.TopicPermission) api.TopicPermission {
+	return api.TopicPermission{User: p.User, VHost: p.Tenant, Exchange: p.Exchange, Write: p.Write, Read: p.Read}
 }
 
 // topicPermissions returns the topic permissions that match want.
@@ -96,26 +96,26 @@ func topicPermissionsAt(c *request.Caller, path api.TenantUserPath) []kernel.Top
 	return topicPermissions(c, func(p kernel.TopicPermission) bool { return p.Tenant == path.VHost && p.User == path.User })
 }
 
-func topicPermissionRows(rows []kernel.TopicPermission) *rest.Rows[definitions.TopicPermission] {
+func topicPermissionRows(rows []kernel.TopicPermission) *rest.Rows[api.TopicPermission] {
 	return rest.List(rows, func(p *kernel.TopicPermission) string { return p.User }, describeTopicPermission)
 }
 
-func listTopicPermissions(c *request.Caller, _ *api.NoParameters) (*rest.Rows[definitions.TopicPermission], error) {
+func listTopicPermissions(c *request.Caller, _ *api.NoParameters) (*rest.Rows[api.TopicPermission], error) {
 	return topicPermissionRows(c.Broker.TopicPermissions()), nil
 }
 
-func userTopicPermissions(c *request.Caller, req *api.UserPath) (*rest.Rows[definitions.TopicPermission], error) {
+func userTopicPermissions(c *request.Caller, req *api.UserPath) (*rest.Rows[api.TopicPermission], error) {
 	return topicPermissionRows(topicPermissions(c, func(p kernel.TopicPermission) bool { return p.User == req.User })), nil
 }
 
-func vhostTopicPermissions(c *request.Caller, req *api.TenantPath) (*rest.Rows[definitions.TopicPermission], error) {
+func vhostTopicPermissions(c *request.Caller, req *api.TenantPath) (*rest.Rows[api.TopicPermission], error) {
 	if !c.Topology.HasTenant(req.VHost) {
 		return nil, rest.ErrNotFound
 	}
 	return topicPermissionRows(topicPermissions(c, func(p kernel.TopicPermission) bool { return p.Tenant == req.VHost })), nil
 }
 
-func getTopicPermissions(c *request.Caller, req *api.TenantUserPath) (*rest.Rows[definitions.TopicPermission], error) {
+func getTopicPermissions(c *request.Caller, req *api.TenantUserPath) (*rest.Rows[api.TopicPermission], error) {
 	rows := topicPermissionsAt(c, *req)
 	if len(rows) == 0 {
 		return nil, rest.ErrNotFound

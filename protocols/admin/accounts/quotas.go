@@ -66,10 +66,11 @@ func putQuotas(c *request.Caller, req *api.PutQuotasRequest) (api.NoContent, err
 		if err := definitions.RequireKeys("limits", change.Limits == nil); err != nil {
 			return api.NoContent{}, err
 		}
-		if err := change.Scope().Check(namedQuotas(change.Limits)); err != nil {
+		if err := definitions.ParseScope(change.QuotaScope).Check(namedQuotas(change.Limits)); err != nil {
 			return api.NoContent{}, err
 		}
-		scopes, limits = append(scopes, rest.Clip(change.Scope().String(), maxAuditedName)), append(limits, change.Limits)
+		scopes, limits = append(scopes, rest.Clip(definitions.ParseScope(change.QuotaScope).String(), maxAuditedName)),
+			append(limits, change.Limits)
 	}
 
 	if len(changes) == 1 {
@@ -109,7 +110,7 @@ func namedQuotas(limits map[string]*int64) kernel.Quotas {
 }
 
 func setQuotas(c *request.Caller, change api.QuotaSettings) error {
-	return c.Broker.Quotas.Set(c.Ctx, change.Scope(), func(q kernel.Quotas) kernel.Quotas {
+	return c.Broker.Quotas.Set(c.Ctx, definitions.ParseScope(change.QuotaScope), func(q kernel.Quotas) kernel.Quotas {
 		q = q.With(namedQuotas(change.Limits))
 		maps.DeleteFunc(q, func(name string, _ int64) bool {
 			limit, given := change.Limits[name]

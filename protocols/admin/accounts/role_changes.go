@@ -99,11 +99,11 @@ func changeRoleRules(c *request.Caller, path api.RoleTenantPath, create bool, ed
 
 // parseRoleRules returns the rules in a request, with its tenant.
 func parseRoleRules(req *api.RoleRulesRequest) (kernel.RuleSet, error) {
-	role := definitions.Role{
+	role := api.RoleDefinition{
 		Name:        req.Name,
-		Permissions: []definitions.Rule{{VHost: req.VHost, MQTT: req.Body.MQTT, ACLs: req.Body.ACLs}},
+		Permissions: []api.RolePermission{{VHost: req.VHost, MQTT: req.Body.MQTT, ACLs: req.Body.ACLs}},
 	}
-	parsed, err := role.Parse()
+	parsed, err := definitions.ParseRole(&role)
 	if err != nil {
 		return kernel.RuleSet{}, err
 	}

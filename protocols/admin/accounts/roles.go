@@ -8,13 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-func listRoles(c *request.Caller, _ *api.NoParameters) (*rest.Rows[definitions.Role], error) {
+func listRoles(c *request.Caller, _ *api.NoParameters) (*rest.Rows[api.RoleDefinition], error) {
 	name := func(r *kernel.Role) string { return r.Name }
-	show := func(r *kernel.Role) definitions.Role { return definitions.DescribeRole(r) }
+	show := func(r *kernel.Role) api.RoleDefinition { return definitions.DescribeRole(r) }
 	return rest.List(c.Broker.Roles(), name, show), nil
 }
 
-func getRole(c *request.Caller, req *api.NamePath) (*definitions.Role, error) {
+func getRole(c *request.Caller, req *api.NamePath) (*api.RoleDefinition, error) {
 	r, err := c.Broker.Role(req.Name)
 	if err != nil {
 		return nil, rest.ErrNotFound
@@ -24,7 +24,7 @@ func getRole(c *request.Caller, req *api.NamePath) (*definitions.Role, error) {
 
 func putRole(c *request.Caller, req *api.PutRoleRequest) (api.PutResult, error) {
 	req.Body.Name = req.Name
-	r, err := req.Body.Parse()
+	r, err := definitions.ParseRole(&req.Body)
 	if err != nil {
 		return api.PutResult{}, err
 	}

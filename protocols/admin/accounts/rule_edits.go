@@ -106,11 +106,11 @@ type removal struct {
 	keys []ruleKey
 }
 
-func mqttKey(r definitions.MQTTRule) ruleKey {
+func mqttKey(r api.MQTTRule) ruleKey {
 	return ruleKey{effect: r.Effect, access: r.Access, resource: kindMQTT, name: r.Filter, except: strings.Join(r.Except, "\x00")}
 }
 
-func mqttRemoval(r definitions.MQTTRule) removal {
+func mqttRemoval(r api.MQTTRule) removal {
 	text := fmt.Sprintf("%s mqtt %q", r.Access, r.Filter)
 	if r.Others {
 		r.Access, text = cmp.Or(r.Access, "readwrite"), "the other MQTT topics"
@@ -120,13 +120,13 @@ func mqttRemoval(r definitions.MQTTRule) removal {
 
 // aclRemoval returns the removal of an ACL. The removal has a key for each operation, because an access such as
 // configure is stored as several rules.
-func aclRemoval(r definitions.ACL) removal {
+func aclRemoval(r api.ACL) removal {
 	if kernel.ParseResourceType(r.Resource) == kernel.ResourceCluster {
 		r.Name = cmp.Or(r.Name, kernel.ClusterName)
 	}
 
 	named := removal{text: fmt.Sprintf("%s %s %q", r.Access, r.Resource, r.Name)}
-	for _, op := range r.Operations() {
+	for _, op := range definitions.ACLOperations(&r) {
 		named.keys = append(named.keys, ruleKey{
 			effect:   r.Effect,
 			access:   op.String(),

@@ -12,27 +12,27 @@ import (
 )
 
 // listRuleSets lists the rules of the users and tenants that match want.
-func listRuleSets(c *request.Caller, want func(*kernel.RuleSet) bool) *rest.Rows[definitions.RuleSet] {
+func listRuleSets(c *request.Caller, want func(*kernel.RuleSet) bool) *rest.Rows[api.RuleSet] {
 	rows := slices.DeleteFunc(c.Broker.RuleSets(), func(set kernel.RuleSet) bool { return !want(&set) })
 	return rest.List(rows, func(set *kernel.RuleSet) string { return set.User }, definitions.DescribeRuleSet)
 }
 
-func listRules(c *request.Caller, _ *api.NoParameters) (*rest.Rows[definitions.RuleSet], error) {
+func listRules(c *request.Caller, _ *api.NoParameters) (*rest.Rows[api.RuleSet], error) {
 	return listRuleSets(c, func(*kernel.RuleSet) bool { return true }), nil
 }
 
-func userRules(c *request.Caller, req *api.UserPath) (*rest.Rows[definitions.RuleSet], error) {
+func userRules(c *request.Caller, req *api.UserPath) (*rest.Rows[api.RuleSet], error) {
 	return listRuleSets(c, func(set *kernel.RuleSet) bool { return set.User == req.User }), nil
 }
 
-func vhostRules(c *request.Caller, req *api.TenantPath) (*rest.Rows[definitions.RuleSet], error) {
+func vhostRules(c *request.Caller, req *api.TenantPath) (*rest.Rows[api.RuleSet], error) {
 	if !c.Topology.HasTenant(req.VHost) {
 		return nil, rest.ErrNotFound
 	}
 	return listRuleSets(c, func(set *kernel.RuleSet) bool { return set.Tenant == req.VHost }), nil
 }
 
-func getRules(c *request.Caller, req *api.TenantUserPath) (*definitions.RuleSet, error) {
+func getRules(c *request.Caller, req *api.TenantUserPath) (*api.RuleSet, error) {
 	set := c.Broker.RuleSet(req.VHost, req.User)
 	if set.IsEmpty() {
 		return nil, rest.ErrNotFound
@@ -69,7 +69,7 @@ func changeRules(c *request.Caller, path api.TenantUserPath, edit ruleEdit) erro
 // parseRules audits and returns the rules in a request for the path's user.
 func parseRules(c *request.Caller, req *api.RulesRequest) (kernel.RuleSet, error) {
 	req.Body.VHost, req.Body.User = req.VHost, req.User
-	set, err := req.Body.Parse()
+	set, err := definitions.ParseRuleSet(&req.Body)
 	if err == nil {
 		c.Audit(definitions.RuleSetFields(&set))
 	}

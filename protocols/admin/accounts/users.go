@@ -64,7 +64,7 @@ func getUser(c *request.Caller, req *api.UserPath) (*api.User, error) {
 // putUser creates or changes a user. By default it removes the user's password if the body has neither password nor
 // password_hash, as RabbitMQ does.
 func putUser(c *request.Caller, req *api.PutUserRequest) (api.PutResult, error) {
-	spec, err := req.Body.Spec(req.User)
+	spec, err := definitions.ParseUser(&req.Body, req.User)
 	if err != nil {
 		return api.PutResult{}, err
 	}

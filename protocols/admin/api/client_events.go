@@ -4,12 +4,12 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // The operations for diagnosing clients.
 var (
-	GetHistory = declare[HistoryRequest, []status.HistoryPoint](sectionClients, Declaration{
+	GetHistory = declare[HistoryRequest, []HistoryPoint](sectionClients, Declaration{
 		Route:   "GET /api/history",
 		Summary: "Get the rates and depth of the last hour",
 		Role:    RoleMonitoring,
@@ -125,4 +125,19 @@ type TracedPacket struct {
 	Fields    string    `json:"fields"`
 	Content   string    `json:"content,omitempty"`
 	Hidden    bool      `json:"content_hidden,omitempty"` // set if the user may not read the content
+}
+
+// HistoryPoint holds the cluster's totals at one time.
+type HistoryPoint struct {
+	Time      int64                             `json:"timestamp"` // Unix milliseconds
+	Ready     int64                             `json:"messages_ready"`
+	Unacked   int64                             `json:"messages_unacknowledged"`
+	Protocols map[kernel.Protocol]ProtocolPoint `json:"protocols"`
+}
+
+// ProtocolPoint holds one protocol's traffic. Rates are messages per second.
+type ProtocolPoint struct {
+	PublishRate float64 `json:"publish_rate"`
+	DeliverRate float64 `json:"deliver_rate"`
+	Connections int64   `json:"connections"`
 }

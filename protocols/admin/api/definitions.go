@@ -3,8 +3,6 @@ package api
 import (
 	"encoding/json"
 	"net/http"
-
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for definitions.
@@ -18,7 +16,7 @@ var (
 		Lenient: true,
 	})
 
-	ImportDefinitions = declare[ImportRequest, *definitions.Report](sectionDefinitions, Declaration{
+	ImportDefinitions = declare[ImportRequest, *ImportReport](sectionDefinitions, Declaration{
 		Route:            "POST /api/definitions[/{vhost}]",
 		Summary:          "Import definitions",
 		Role:             RoleAdministrator,
@@ -30,7 +28,7 @@ var (
 		Statuses:         []int{http.StatusOK, http.StatusNoContent},
 	})
 
-	PutDefinitions = declare[ImportRequest, *definitions.Report](sectionDefinitions, Declaration{
+	PutDefinitions = declare[ImportRequest, *ImportReport](sectionDefinitions, Declaration{
 		Route:            "PUT /api/definitions[/{vhost}]",
 		Summary:          "Import definitions",
 		Role:             RoleAdministrator,
@@ -42,7 +40,7 @@ var (
 		Statuses:         []int{http.StatusOK, http.StatusNoContent},
 	})
 
-	DiffDefinitions = declare[CompareRequest, definitions.Comparison](sectionDefinitions, Declaration{
+	DiffDefinitions = declare[CompareRequest, DefinitionsComparison](sectionDefinitions, Declaration{
 		Route:            "POST /api/definitions-diff[/{vhost}]",
 		Summary:          "Compare definitions with the cluster",
 		Description:      "Changes nothing. The response has no secrets.",
@@ -52,7 +50,7 @@ var (
 		HandlerReadsBody: true,
 	})
 
-	ApplyDefinitions = declare[ApplyRequest, definitions.Comparison](sectionDefinitions, Declaration{
+	ApplyDefinitions = declare[ApplyRequest, DefinitionsComparison](sectionDefinitions, Declaration{
 		Route:            "POST /api/definitions-apply[/{vhost}]",
 		Summary:          "Change the cluster to what definitions say",
 		Description:      "Changes nothing if a change is impossible or the file has problems (400), or if a risk is not confirmed (409).",
@@ -62,7 +60,7 @@ var (
 		HandlerReadsBody: true,
 	})
 
-	ListGlobalParameters = declare[NoParameters, List[definitions.GlobalParameter]](sectionDefinitions, Declaration{
+	ListGlobalParameters = declare[NoParameters, List[GlobalParameter]](sectionDefinitions, Declaration{
 		Route:   "GET /api/global-parameters",
 		Summary: "List global parameters",
 		Role:    RolePolicymaker,
@@ -129,3 +127,9 @@ type ApplyRequest struct {
 
 // Definitions is JSON or YAML in RabbitMQ's format, with the further fields that http.md lists.
 type Definitions json.RawMessage
+
+// GlobalParameter is a runtime parameter of the whole broker.
+type GlobalParameter struct {
+	Name  string `json:"name"`
+	Value any    `json:"value"`
+}

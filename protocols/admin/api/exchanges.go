@@ -1,6 +1,6 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
+import "github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 
 // The operations for exchanges and their logs.
 var (
@@ -76,7 +76,7 @@ var (
 // PutExchangeRequest declares an exchange.
 type PutExchangeRequest struct {
 	ObjectPath
-	Body definitions.ExchangeSettings
+	Body ExchangeSettings
 }
 
 // DeleteExchangeRequest deletes an exchange.
@@ -94,9 +94,9 @@ type PutExchangeLogRequest struct {
 
 // ExchangeLogSettings is the body of a PutExchangeLogRequest.
 type ExchangeLogSettings struct {
-	Topic      string           `json:"topic,omitempty"`
-	Partitions *definitions.Int `json:"partitions,omitempty"`
-	Retention  *int64           `json:"retention_ms,omitempty"` // -1 is unlimited
+	Topic      string `json:"topic,omitempty"`
+	Partitions *Int   `json:"partitions,omitempty"`
+	Retention  *int64 `json:"retention_ms,omitempty"` // -1 is unlimited
 	// User is the user whose permissions the log has, by default the caller. Only an administrator may name another
 	// user.
 	User string `json:"user,omitempty"`
@@ -136,10 +136,29 @@ type ExchangeStats struct {
 
 // ExchangeLog describes an exchange log.
 type ExchangeLog struct {
-	definitions.ExchangeLog
+	ExchangeLogDefinition
 	Partitions   int32  `json:"partitions"`
 	Retention    int64  `json:"retention_ms"`
 	State        string `json:"state"`            // running or blocked
 	Reason       string `json:"reason,omitempty"` // why the log is blocked
 	OutlivesUser bool   `json:"outlives_user"`
+}
+
+// ExchangeSettings is the part of a definition that is also the body of PUT /api/exchanges/{vhost}/{name}.
+type ExchangeSettings struct {
+	Type       string            `json:"type"`
+	Durable    Bool              `json:"durable"`
+	AutoDelete Bool              `json:"auto_delete"`
+	Internal   Bool              `json:"internal"`
+	Arguments  fieldtable.Object `json:"arguments"`
+}
+
+// ExchangeLogDefinition is an exchange log in responses and definitions files.
+type ExchangeLogDefinition struct {
+	Exchange string          `json:"exchange"`
+	VHost    string          `json:"vhost,omitempty"`
+	Topic    string          `json:"topic"`
+	User     string          `json:"user,omitempty"`     // empty: no permissions apply
+	Orphaned Bool            `json:"orphaned,omitempty"` // the user was deleted
+	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }

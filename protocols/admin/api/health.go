@@ -1,10 +1,6 @@
 package api
 
-import (
-	"net/http"
-
-	"github.com/trivium-mq/trivium/protocols/admin/problem"
-)
+import "net/http"
 
 // The operations for health checks and metrics.
 var (
@@ -272,15 +268,15 @@ type ExpiringListener struct {
 
 // Problem is an element of GET /api/problems.
 type Problem struct {
-	Severity   problem.Severity   `json:"severity"`
-	Kind       problem.Kind       `json:"kind"`
-	VHost      string             `json:"vhost,omitempty"`
-	Node       string             `json:"node,omitempty"`
-	Name       string             `json:"name,omitempty"`
-	Title      string             `json:"title"`
-	ObjectType problem.ObjectType `json:"object_type,omitempty"`
-	Object     string             `json:"object,omitempty"`
-	Since      int64              `json:"since"` // Unix milliseconds
-	Message    string             `json:"message"`
-	Advice     string             `json:"advice"`
+	Severity   string `json:"severity"`
+	Kind       string `json:"kind"`
+	VHost      string `json:"vhost,omitempty"`
+	Node       string `json:"node,omitempty"`
+	Name       string `json:"name,omitempty"`
+	Title      string `json:"title"`
+	ObjectType string `json:"object_type,omitempty"`
+	Object     string `json:"object,omitempty"`
+	Since      int64  `json:"since"` // Unix milliseconds
+	Message    string `json:"message"`
+	Advice     string `json:"advice"`
 }

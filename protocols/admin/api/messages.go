@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for publishing and getting messages.
@@ -102,10 +101,10 @@ type GetMessagesRequest struct {
 
 // GetSettings is the body of a GetMessagesRequest. Only truncate is optional.
 type GetSettings struct {
-	Count    *definitions.Int `json:"count"`
-	AckMode  *string          `json:"ackmode"`  // ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false
-	Encoding *string          `json:"encoding"` // auto or base64
-	Truncate *definitions.Int `json:"truncate,omitempty"`
+	Count    *Int    `json:"count"`
+	AckMode  *string `json:"ackmode"`  // ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false
+	Encoding *string `json:"encoding"` // auto or base64
+	Truncate *Int    `json:"truncate,omitempty"`
 }
 
 // Message is a message that was taken from a queue. Its payload must be the last field; see rest.WriteMessages.

@@ -1,15 +1,10 @@
 package api
 
-import (
-	"encoding/json"
-
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-	"github.com/trivium-mq/trivium/protocols/bridge/migration"
-)
+import "encoding/json"
 
 // The operations for the migration from Kafka.
 var (
-	GetMigration = declare[TenantPath, *migration.Report](sectionShovels, Declaration{
+	GetMigration = declare[TenantPath, *MigrationReport](sectionShovels, Declaration{
 		Route:   "GET /api/kafka-migration/{vhost}",
 		Summary: "Get the progress of a migration from Kafka",
 		Role:    RoleAdministrator,
@@ -18,7 +13,7 @@ var (
 		Columns: true,
 	})
 
-	StartMigration = declare[StartMigrationRequest, *migration.Report](sectionShovels, Declaration{
+	StartMigration = declare[StartMigrationRequest, *MigrationReport](sectionShovels, Declaration{
 		Route:   "PUT /api/kafka-migration/{vhost}",
 		Summary: "Start or extend a migration from Kafka",
 		Role:    RoleAdministrator,
@@ -27,7 +22,7 @@ var (
 		DryRun:  OwnDryRun,
 	})
 
-	FinishMigration = declare[FinishMigrationRequest, *migration.Report](sectionShovels, Declaration{
+	FinishMigration = declare[FinishMigrationRequest, *MigrationReport](sectionShovels, Declaration{
 		Route:   "POST /api/kafka-migration/{vhost}/finish",
 		Summary: "Compare both sides, and open the copied topics",
 		Role:    RoleAdministrator,
@@ -36,7 +31,7 @@ var (
 		DryRun:  OwnDryRun,
 	})
 
-	AbortMigration = declare[AbortMigrationRequest, *migration.Report](sectionShovels, Declaration{
+	AbortMigration = declare[AbortMigrationRequest, *MigrationReport](sectionShovels, Declaration{
 		Route:   "POST /api/kafka-migration/{vhost}/abort",
 		Summary: "Stop a migration from Kafka, and keep what it has copied",
 		Role:    RoleAdministrator,
@@ -80,9 +75,9 @@ type MigrationSettings struct {
 // MigrationFinish is the body of a FinishMigrationRequest.
 type MigrationFinish struct {
 	MigrationSettings
-	Reading     *migration.Reading `json:"reading,omitempty"`      // the reading of an earlier response, to detect changes
-	KeepOffsets []string           `json:"keep_offsets,omitempty"` // the groups that keep their offsets
-	TakeOffsets []string           `json:"take_offsets,omitempty"` // the groups that get Kafka's offsets
+	Reading     *MigrationReading `json:"reading,omitempty"`      // the reading of an earlier response, to detect changes
+	KeepOffsets []string          `json:"keep_offsets,omitempty"` // the groups that keep their offsets
+	TakeOffsets []string          `json:"take_offsets,omitempty"` // the groups that get Kafka's offsets
 }
 
 // TopicName is the name of a topic. It also decodes from an object with a name, which is how a report lists a topic.
@@ -94,8 +89,8 @@ func (n *TopicName) UnmarshalJSON(text []byte) error {
 		return json.Unmarshal(text, (*string)(n))
 	}
 
-	var topic migration.TopicReport
-	err := definitions.DecodeStrictly(text, &topic)
+	var topic MigrationTopicReport
+	err := DecodeStrictly(text, &topic)
 	*n = TopicName(topic.Name)
 	return err
 }

@@ -2,6 +2,9 @@
 // the declarations, the command line sends requests with them, and `make generate` turns them into
 // docs/reference/openapi.yaml. The comments on fields become the descriptions in that file.
 //
+// The package imports no broker code, so that a client of the API needs none. The packages that produce or parse these
+// types import it.
+//
 // A request is a struct. Its fields with the tag path, query or header are parameters, and its field Body is
 // the JSON body. If GET at the same path returns an array, the field Items takes that array as the body.
 //

@@ -1,10 +1,8 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
-
 // The operations for RabbitMQ's permissions.
 var (
-	ListPermissions = declare[NoParameters, List[definitions.Permission]](sectionAccess, Declaration{
+	ListPermissions = declare[NoParameters, List[Permission]](sectionAccess, Declaration{
 		Route:   "GET /api/permissions",
 		Summary: "List permissions",
 		Role:    RoleAdministrator,
@@ -12,7 +10,7 @@ var (
 		Lenient: true,
 	})
 
-	ListUserPermissions = declare[UserPath, List[definitions.Permission]](sectionAccess, Declaration{
+	ListUserPermissions = declare[UserPath, List[Permission]](sectionAccess, Declaration{
 		Route:   "GET /api/users/{user}/permissions",
 		Summary: "List the permissions of a user",
 		Role:    RoleAdministrator,
@@ -20,7 +18,7 @@ var (
 		Lenient: true,
 	})
 
-	ListVHostPermissions = declare[TenantPath, List[definitions.Permission]](sectionAccess, Declaration{
+	ListVHostPermissions = declare[TenantPath, List[Permission]](sectionAccess, Declaration{
 		Route:   "GET /api/vhosts/{vhost}/permissions",
 		Summary: "List the permissions of a tenant",
 		Role:    RoleAdministrator,
@@ -29,7 +27,7 @@ var (
 		Lenient: true,
 	})
 
-	GetPermission = declare[TenantUserPath, *definitions.Permission](sectionAccess, Declaration{
+	GetPermission = declare[TenantUserPath, *Permission](sectionAccess, Declaration{
 		Route:   "GET /api/permissions/{vhost}/{user}",
 		Summary: "Get a permission",
 		Role:    RoleAdministrator,
@@ -61,7 +59,7 @@ var (
 		Lenient: true,
 	})
 
-	ListTopicPermissions = declare[NoParameters, List[definitions.TopicPermission]](sectionAccess, Declaration{
+	ListTopicPermissions = declare[NoParameters, List[TopicPermission]](sectionAccess, Declaration{
 		Route:   "GET /api/topic-permissions",
 		Summary: "List topic permissions",
 		Role:    RoleAdministrator,
@@ -69,7 +67,7 @@ var (
 		Lenient: true,
 	})
 
-	ListUserTopicPermissions = declare[UserPath, List[definitions.TopicPermission]](sectionAccess, Declaration{
+	ListUserTopicPermissions = declare[UserPath, List[TopicPermission]](sectionAccess, Declaration{
 		Route:   "GET /api/users/{user}/topic-permissions",
 		Summary: "List the topic permissions of a user",
 		Role:    RoleAdministrator,
@@ -77,7 +75,7 @@ var (
 		Lenient: true,
 	})
 
-	ListVHostTopicPermissions = declare[TenantPath, List[definitions.TopicPermission]](sectionAccess, Declaration{
+	ListVHostTopicPermissions = declare[TenantPath, List[TopicPermission]](sectionAccess, Declaration{
 		Route:   "GET /api/vhosts/{vhost}/topic-permissions",
 		Summary: "List the topic permissions of a tenant",
 		Role:    RoleAdministrator,
@@ -86,7 +84,7 @@ var (
 		Lenient: true,
 	})
 
-	GetTopicPermissions = declare[TenantUserPath, List[definitions.TopicPermission]](sectionAccess, Declaration{
+	GetTopicPermissions = declare[TenantUserPath, List[TopicPermission]](sectionAccess, Declaration{
 		Route:   "GET /api/topic-permissions/{vhost}/{user}",
 		Summary: "List a user's topic permissions in a tenant",
 		Role:    RoleAdministrator,
@@ -148,4 +146,22 @@ type TopicPermissionSettings struct {
 type TopicPermissionPath struct {
 	TenantUserPath
 	Exchange string `path:"exchange"`
+}
+
+// Permission describes a user's permissions in a virtual host.
+type Permission struct {
+	User      string `json:"user"`
+	VHost     string `json:"vhost"`
+	Configure string `json:"configure"`
+	Write     string `json:"write"`
+	Read      string `json:"read"`
+}
+
+// TopicPermission describes the routing keys that a user may use on an exchange.
+type TopicPermission struct {
+	User     string `json:"user"`
+	VHost    string `json:"vhost"`
+	Exchange string `json:"exchange"`
+	Write    string `json:"write"`
+	Read     string `json:"read"`
 }

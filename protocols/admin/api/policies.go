@@ -1,6 +1,6 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
+import "github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 
 // The operations for policies.
 var (
@@ -87,7 +87,7 @@ var (
 type PutPolicyRequest struct {
 	ObjectPath
 	LossGuard
-	Body definitions.PolicySettings
+	Body PolicySettings
 }
 
 // DeletePolicyRequest deletes a policy or an operator policy.
@@ -104,4 +104,12 @@ type Policy struct {
 	ApplyTo    string         `json:"apply-to"`
 	Definition map[string]any `json:"definition"`
 	Priority   int            `json:"priority"`
+}
+
+// PolicySettings is the part of a definition that is also the body of PUT /api/policies/{vhost}/{name}.
+type PolicySettings struct {
+	Pattern    *string            `json:"pattern"`
+	ApplyTo    string             `json:"apply-to"`
+	Definition *fieldtable.Object `json:"definition"`
+	Priority   Int                `json:"priority"`
 }

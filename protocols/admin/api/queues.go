@@ -1,6 +1,6 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
+import "github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 
 // The operations for queues.
 var (
@@ -109,7 +109,7 @@ var (
 // PutQueueRequest declares a queue.
 type PutQueueRequest struct {
 	ObjectPath
-	Body definitions.QueueSettings
+	Body QueueSettings
 }
 
 // DeleteQueueRequest deletes a queue.
@@ -249,4 +249,12 @@ type ResourceName struct {
 // Retried is the result of ending the delays of a queue.
 type Retried struct {
 	Messages int64 `json:"messages"` // that were waiting for a retry
+}
+
+// QueueSettings is the part of a definition that is also the body of PUT /api/queues/{vhost}/{name}.
+type QueueSettings struct {
+	Durable    Bool              `json:"durable"`
+	AutoDelete Bool              `json:"auto_delete"`
+	Exclusive  Bool              `json:"exclusive,omitempty"`
+	Arguments  fieldtable.Object `json:"arguments"`
 }

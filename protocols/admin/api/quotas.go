@@ -1,9 +1,6 @@
 package api
 
-import (
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-)
+import "github.com/trivium-mq/trivium/kernel"
 
 // The operations for quotas, which RabbitMQ calls limits.
 var (
@@ -117,7 +114,7 @@ type PutQuotasRequest struct {
 
 // QuotaSettings holds the quotas to change in one scope.
 type QuotaSettings struct {
-	definitions.QuotaScope
+	QuotaScope
 	Limits map[string]*int64 `json:"limits"` // by name; null removes a quota
 }
 
@@ -146,7 +143,7 @@ type LimitSettings struct {
 
 // Quota describes one quota.
 type Quota struct {
-	definitions.QuotaScope
+	QuotaScope
 	Name  string `json:"name"`
 	Limit int64  `json:"limit"`
 	Usage *int64 `json:"usage"` // null for a quota that applies to each user separately
@@ -165,4 +162,11 @@ type Limits struct {
 	VHost string        `json:"vhost,omitempty"`
 	User  string        `json:"user,omitempty"`
 	Value kernel.Quotas `json:"value"`
+}
+
+// QuotaScope is the JSON form of quota.Scope.
+type QuotaScope struct {
+	VHost    string `json:"vhost,omitempty"`
+	User     string `json:"user,omitempty"`
+	EachUser Bool   `json:"each_user,omitempty"`
 }

@@ -1,7 +1,5 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
-
 // ProgressHeader reports the progress of a long request. If a request sets it to any
 // value, the server sends interim 102 responses in which it has the value "done/total".
 const ProgressHeader = "X-Progress"
@@ -42,8 +40,8 @@ type Bytes []byte
 
 // Error is the body of a failed request, in RabbitMQ's format.
 type Error struct {
-	Kind     string                `json:"error"`
-	Preview  *DiscardPreview       `json:"preview,omitempty"`  // what a request that exceeds max_discard would lose
-	Problems []definitions.Problem `json:"problems,omitempty"` // why definitions were not imported
-	Reason   string                `json:"reason"`
+	Kind     string          `json:"error"`
+	Preview  *DiscardPreview `json:"preview,omitempty"`  // what a request that exceeds max_discard would lose
+	Problems []ImportProblem `json:"problems,omitempty"` // why definitions were not imported
+	Reason   string          `json:"reason"`
 }

@@ -1,7 +1,5 @@
 package api
 
-import "github.com/trivium-mq/trivium/kernel/broker"
-
 // The operations for testing where messages go.
 var (
 	TestRoute = declare[TestRouteRequest, *RouteTest](sectionExchanges, Declaration{
@@ -12,7 +10,7 @@ var (
 		Audit:   NotAudited,
 	})
 
-	ExplainTopicKey = declare[TopicKeyRequest, *broker.KeyExplanation](sectionExchanges, Declaration{
+	ExplainTopicKey = declare[TopicKeyRequest, *KeyExplanation](sectionExchanges, Declaration{
 		Route:   "GET /api/topic-key",
 		Summary: "Explain a binding key on amq.topic",
 		Role:    RoleManagement,
@@ -94,4 +92,10 @@ type RouteSubscriber struct {
 	Storage   string `json:"storage"` // session or memory
 	Connected bool   `json:"connected"`
 	SubscriptionDenial
+}
+
+// KeyExplanation describes a binding key on amq.topic to a person.
+type KeyExplanation struct {
+	Matches string `json:"matches"`           // a sentence
+	Warning string `json:"warning,omitempty"` // sentences, if the key has a wildcard that does not act as one
 }

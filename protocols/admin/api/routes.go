@@ -1,7 +1,5 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
-
 // The operations for topic routes.
 var (
 	ListRoutes = declare[TenantPath, List[Route]](sectionShovels, Declaration{
@@ -50,13 +48,13 @@ type PutRouteRequest struct {
 
 // RouteSettings is the body of a PutRouteRequest.
 type RouteSettings struct {
-	definitions.Route
+	RouteDefinition
 	FromBeginning bool `json:"from_beginning,omitempty"` // a new route also sends the records that the topic has already
 }
 
 // Route describes a topic route and its progress.
 type Route struct {
-	definitions.Route
+	RouteDefinition
 	State        string `json:"state"`            // running, blocked or down
 	Reason       string `json:"reason,omitempty"` // why the route is blocked
 	OutlivesUser bool   `json:"outlives_user"`
@@ -69,4 +67,20 @@ type RouteStats struct {
 	Routed        uint64 `json:"routed"` // records routed since the leader was elected
 	Rejected      uint64 `json:"rejected"`
 	LastRejection string `json:"last_rejection,omitempty"`
+}
+
+// RouteDefinition is a topic route in requests, responses and definitions files.
+type RouteDefinition struct {
+	Name       string  `json:"name"`
+	VHost      string  `json:"vhost,omitempty"`
+	Topic      string  `json:"topic"`
+	Exchange   *string `json:"exchange,omitempty"` // absent for a route to MQTT
+	Template   string  `json:"template"`
+	QoS        *uint8  `json:"qos"` // 1 by default
+	Retain     bool    `json:"retain"`
+	DeadLetter string  `json:"dead_letter,omitempty"`
+	User       string  `json:"user"`
+	// Orphaned and Kept are read only from definitions files.
+	Orphaned Bool            `json:"orphaned,omitempty"`
+	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }

@@ -1,41 +1,38 @@
 package api
 
-import (
-	"github.com/trivium-mq/trivium/kernel/rules/access"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-)
+import "github.com/trivium-mq/trivium/kernel/rules/access"
 
 // The operations for rules.
 var (
-	ListAccess = declare[NoParameters, List[definitions.AccessRow]](sectionAccess, Declaration{
+	ListAccess = declare[NoParameters, List[AccessRow]](sectionAccess, Declaration{
 		Route:   "GET /api/access",
 		Summary: "List the rules, patterns and tags of all users and roles",
 		Role:    RoleAdministrator,
 		Audit:   NotAudited,
 	})
 
-	ListUserAccess = declare[UserPath, List[definitions.AccessRow]](sectionAccess, Declaration{
+	ListUserAccess = declare[UserPath, List[AccessRow]](sectionAccess, Declaration{
 		Route:   "GET /api/users/{user}/access",
 		Summary: "List all that applies to a user, from every source",
 		Role:    RoleAdministrator,
 		Audit:   NotAudited,
 	})
 
-	ListRules = declare[NoParameters, List[definitions.RuleSet]](sectionAccess, Declaration{
+	ListRules = declare[NoParameters, List[RuleSet]](sectionAccess, Declaration{
 		Route:   "GET /api/rules",
 		Summary: "List rules",
 		Role:    RoleAdministrator,
 		Audit:   NotAudited,
 	})
 
-	ListUserRules = declare[UserPath, List[definitions.RuleSet]](sectionAccess, Declaration{
+	ListUserRules = declare[UserPath, List[RuleSet]](sectionAccess, Declaration{
 		Route:   "GET /api/users/{user}/rules",
 		Summary: "List the rules of a user",
 		Role:    RoleAdministrator,
 		Audit:   NotAudited,
 	})
 
-	ListVHostRules = declare[TenantPath, List[definitions.RuleSet]](sectionAccess, Declaration{
+	ListVHostRules = declare[TenantPath, List[RuleSet]](sectionAccess, Declaration{
 		Route:   "GET /api/vhosts/{vhost}/rules",
 		Summary: "List the rules of a tenant",
 		Role:    RoleAdministrator,
@@ -43,7 +40,7 @@ var (
 		Audit:   NotAudited,
 	})
 
-	GetRules = declare[TenantUserPath, *definitions.RuleSet](sectionAccess, Declaration{
+	GetRules = declare[TenantUserPath, *RuleSet](sectionAccess, Declaration{
 		Route:   "GET /api/rules/{vhost}/{user}",
 		Summary: "Get a user's rules in a tenant",
 		Role:    RoleAdministrator,
@@ -142,7 +139,7 @@ const removalDescription = "A rule without an effect stands for both effects, an
 // RulesRequest sets, adds or removes rules of a user. The names in the path override those in the body.
 type RulesRequest struct {
 	TenantUserPath
-	Body definitions.RuleSet
+	Body RuleSet
 }
 
 // DeleteRulesRequest deletes the rules of a user.
@@ -159,8 +156,8 @@ type RoleRulesRequest struct {
 
 // Rules is the body of a RoleRulesRequest.
 type Rules struct {
-	MQTT []definitions.MQTTRule `json:"mqtt,omitempty"`
-	ACLs []definitions.ACL      `json:"acls,omitempty"`
+	MQTT []MQTTRule `json:"mqtt,omitempty"`
+	ACLs []ACL      `json:"acls,omitempty"`
 }
 
 // DeleteRoleRulesRequest deletes the rules of a role. Its patterns stay.
@@ -181,10 +178,68 @@ type TestRulesRequest struct {
 
 // RuleCheck is the result of TestRules for one kind of access.
 type RuleCheck struct {
-	Access  string                `json:"access"`
-	Allowed bool                  `json:"allowed"`
-	Reason  string                `json:"reason"`
-	Rule    *definitions.MQTTRule `json:"rule,omitempty"`
-	ACL     *definitions.ACL      `json:"acl,omitempty"`
-	Role    string                `json:"role,omitempty"`
+	Access  string    `json:"access"`
+	Allowed bool      `json:"allowed"`
+	Reason  string    `json:"reason"`
+	Rule    *MQTTRule `json:"rule,omitempty"`
+	ACL     *ACL      `json:"acl,omitempty"`
+	Role    string    `json:"role,omitempty"`
+}
+
+// AccessRow is a line in the table of all that users and roles may do: a rule, a pattern, a topic permission or a tag.
+type AccessRow struct {
+	VHost    string `json:"vhost"`
+	User     string `json:"user,omitempty"`
+	Role     string `json:"role,omitempty"`
+	Effect   string `json:"effect"` // allow, deny, or narrow for a topic permission
+	Access   string `json:"access"`
+	Resource string `json:"resource"`
+	// Match says in words what the other fields select.
+	Match string `json:"match"`
+
+	Filter   string   `json:"filter,omitempty"`
+	Except   []string `json:"except,omitempty"`
+	Others   bool     `json:"others,omitempty"`
+	Name     string   `json:"name,omitempty"`
+	Prefix   string   `json:"prefix,omitempty"`
+	Pattern  string   `json:"pattern,omitempty"`
+	Exchange string   `json:"exchange,omitempty"`
+}
+
+// MQTTRule describes a kernel.MQTTRule.
+type MQTTRule struct {
+	Effect string   `json:"effect"`
+	Access string   `json:"access"`
+	Filter string   `json:"filter,omitempty"`
+	Except []string `json:"except,omitempty"`
+	Others bool     `json:"others,omitempty"` // denies every topic that no MQTT rule allows; its access may be omitted
+}
+
+// UnmarshalJSON refuses unknown fields, so that no rule means something else than was written.
+func (r *MQTTRule) UnmarshalJSON(text []byte) error {
+	type plain MQTTRule
+	return decodeStrictly(text, (*plain)(r))
+}
+
+// ACL describes a kernel.ACL.
+type ACL struct {
+	Effect   string `json:"effect"`
+	Access   string `json:"access"`
+	Resource string `json:"resource"`
+	Name     string `json:"name"` // may be omitted for the cluster
+	Prefix   bool   `json:"prefix,omitempty"`
+}
+
+// UnmarshalJSON refuses unknown fields, so that no rule means something else than was written.
+func (a *ACL) UnmarshalJSON(text []byte) error {
+	type plain ACL
+	return decodeStrictly(text, (*plain)(a))
+}
+
+// RuleSet describes a kernel.RuleSet.
+type RuleSet struct {
+	User  string     `json:"user"`
+	VHost string     `json:"vhost"`
+	MQTT  []MQTTRule `json:"mqtt"`
+	ACLs  []ACL      `json:"acls"`
 }

@@ -4,13 +4,11 @@ import (
 	"encoding/json"
 
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // The operations for shovels and RabbitMQ's other runtime parameters.
 var (
-	ListParameters = declare[NoParameters, List[definitions.ShovelParameter]](sectionShovels, Declaration{
+	ListParameters = declare[NoParameters, List[ShovelParameter]](sectionShovels, Declaration{
 		Route:   "GET /api/parameters",
 		Summary: "List the settings of shovels",
 		Role:    RolePolicymaker,
@@ -18,7 +16,7 @@ var (
 		Lenient: true,
 	})
 
-	ListShovelParameters = declare[TenantPath, List[definitions.ShovelParameter]](sectionShovels, Declaration{
+	ListShovelParameters = declare[TenantPath, List[ShovelParameter]](sectionShovels, Declaration{
 		Route:   "GET /api/parameters/shovel[/{vhost}]",
 		Summary: "List the settings of shovels",
 		Role:    RolePolicymaker,
@@ -27,7 +25,7 @@ var (
 		Lenient: true,
 	})
 
-	GetShovelParameter = declare[GetShovelParameterRequest, *definitions.ShovelParameter](sectionShovels, Declaration{
+	GetShovelParameter = declare[GetShovelParameterRequest, *ShovelParameter](sectionShovels, Declaration{
 		Route:   "GET /api/parameters/shovel/{vhost}/{name}",
 		Summary: "Get the settings of a shovel",
 		Role:    RolePolicymaker,
@@ -171,8 +169,8 @@ type PutShovelRequest struct {
 
 // ShovelSettings is the body of a PutShovelRequest.
 type ShovelSettings struct {
-	Value   json.RawMessage  `json:"value"`
-	Stopped definitions.Bool `json:"stopped,omitempty"`
+	Value   json.RawMessage `json:"value"`
+	Stopped Bool            `json:"stopped,omitempty"`
 	// User is the user whose permissions the shovel has, by default the caller. Only an administrator may name another
 	// user.
 	User string `json:"user,omitempty"`
@@ -201,28 +199,28 @@ type Shovel struct {
 	Filter       *predicate.Spec `json:"filter,omitempty"`
 	Remote       bool            `json:"remote"`
 
-	SourceProtocol shovel.Protocol `json:"src_protocol"`
-	SourceURI      string          `json:"src_uri"`
-	SourceQueue    string          `json:"src_queue,omitempty"`
-	SourceExchange *string         `json:"src_exchange,omitempty"`
-	SourceKey      *string         `json:"src_exchange_key,omitempty"`
-	SourceTopic    string          `json:"src_topic,omitempty"`
-	TargetProtocol shovel.Protocol `json:"dest_protocol"`
-	TargetURI      string          `json:"dest_uri"`
-	TargetQueue    string          `json:"dest_queue,omitempty"`
-	TargetExchange *string         `json:"dest_exchange,omitempty"`
-	TargetKey      *string         `json:"dest_exchange_key,omitempty"`
-	TargetTopic    string          `json:"dest_topic,omitempty"`
+	SourceProtocol string  `json:"src_protocol"`
+	SourceURI      string  `json:"src_uri"`
+	SourceQueue    string  `json:"src_queue,omitempty"`
+	SourceExchange *string `json:"src_exchange,omitempty"`
+	SourceKey      *string `json:"src_exchange_key,omitempty"`
+	SourceTopic    string  `json:"src_topic,omitempty"`
+	TargetProtocol string  `json:"dest_protocol"`
+	TargetURI      string  `json:"dest_uri"`
+	TargetQueue    string  `json:"dest_queue,omitempty"`
+	TargetExchange *string `json:"dest_exchange,omitempty"`
+	TargetKey      *string `json:"dest_exchange_key,omitempty"`
+	TargetTopic    string  `json:"dest_topic,omitempty"`
 
-	State     shovel.State `json:"state"`
-	Reason    string       `json:"reason,omitempty"`
-	LastError string       `json:"last_error,omitempty"`
-	Warning   string       `json:"warning,omitempty"`
-	Moved     uint64       `json:"forwarded"`
-	Refused   uint64       `json:"refused"`
-	Looped    uint64       `json:"looped"`
-	Lag       *int64       `json:"lag"` // messages that wait at the source; null if unknown
-	Created   string       `json:"timestamp"`
+	State     string `json:"state"`
+	Reason    string `json:"reason,omitempty"`
+	LastError string `json:"last_error,omitempty"`
+	Warning   string `json:"warning,omitempty"`
+	Moved     uint64 `json:"forwarded"`
+	Refused   uint64 `json:"refused"`
+	Looped    uint64 `json:"looped"`
+	Lag       *int64 `json:"lag"` // messages that wait at the source; null if unknown
+	Created   string `json:"timestamp"`
 
 	// TargetFull is set if the shovel is blocked until a target queue is below its length limit.
 	TargetFull bool `json:"target_full,omitempty"`
@@ -236,4 +234,22 @@ type Shovel struct {
 	Expired         uint64 `json:"expired"`                     // messages whose MQTT expiry passed while the shovel held them
 	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // the queue is created for its first message
 	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`
+}
+
+// RuntimeParameter is a runtime parameter in a response, or the exported limits of a virtual host.
+type RuntimeParameter struct {
+	VHost     string `json:"vhost,omitempty"`
+	Component string `json:"component"`
+	Name      string `json:"name"`
+	Value     any    `json:"value"`
+}
+
+// ShovelParameter is a shovel in /api/parameters and in definitions files. RabbitMQ ignores the
+// last four fields.
+type ShovelParameter struct {
+	RuntimeParameter
+	User     string          `json:"user,omitempty"`
+	Stopped  bool            `json:"stopped,omitempty"`
+	Orphaned Bool            `json:"orphaned,omitempty"` // the user was deleted
+	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }

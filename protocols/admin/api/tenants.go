@@ -1,7 +1,5 @@
 package api
 
-import "github.com/trivium-mq/trivium/protocols/admin/definitions"
-
 // The operations for tenants.
 var (
 	ListVHosts = declare[NoParameters, List[VHost]](sectionAccess, Declaration{
@@ -63,7 +61,7 @@ type DiscardedMessages struct {
 // PutVHostRequest creates or changes a tenant.
 type PutVHostRequest struct {
 	TenantPath
-	Body definitions.VHostSettings
+	Body VHostSettings
 }
 
 // VHost describes a virtual host, which the kernel calls a tenant.
@@ -86,4 +84,12 @@ type VHostMetadata struct {
 	Description string   `json:"description"`
 	Tags        []string `json:"tags"`
 	DefaultType string   `json:"default_queue_type"`
+}
+
+// VHostSettings is the part of a definition that is also the body of PUT /api/vhosts/{vhost}.
+type VHostSettings struct {
+	Description string `json:"description"`
+	Tags        Tags   `json:"tags,omitzero"`
+	Tracing     Bool   `json:"tracing,omitempty"`
+	DefaultType string `json:"default_queue_type,omitempty"`
 }

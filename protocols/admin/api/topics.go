@@ -1,10 +1,6 @@
 package api
 
-import (
-	"encoding/json"
-
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-)
+import "encoding/json"
 
 // The operations for topics.
 var (
@@ -117,7 +113,7 @@ type PutTopicConfigRequest struct {
 
 // TopicConfig holds the partitions and the settings of a topic.
 type TopicConfig struct {
-	Partitions *definitions.Int `json:"partitions,omitempty"`
+	Partitions *Int `json:"partitions,omitempty"`
 	// Config has settings by their Kafka names. A value is a string, a number or a boolean, or null for the default.
 	Config map[string]json.RawMessage `json:"config,omitempty"`
 }

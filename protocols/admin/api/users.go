@@ -5,7 +5,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // The operations for users, roles and external identities.
@@ -75,14 +74,14 @@ var (
 		Audit:   NotAudited,
 	})
 
-	ListRoles = declare[NoParameters, List[definitions.Role]](sectionAccess, Declaration{
+	ListRoles = declare[NoParameters, List[RoleDefinition]](sectionAccess, Declaration{
 		Route:   "GET /api/roles",
 		Summary: "List roles",
 		Role:    RoleAdministrator,
 		Audit:   NotAudited,
 	})
 
-	GetRole = declare[NamePath, *definitions.Role](sectionAccess, Declaration{
+	GetRole = declare[NamePath, *RoleDefinition](sectionAccess, Declaration{
 		Route:   "GET /api/roles/{name}",
 		Summary: "Get a role",
 		Role:    RoleAdministrator,
@@ -154,7 +153,7 @@ var (
 // PutUserRequest creates or changes a user.
 type PutUserRequest struct {
 	UserPath
-	Body definitions.UserSettings
+	Body UserSettings
 }
 
 // DeleteUsersRequest deletes several users, and ignores names that do not exist.
@@ -170,7 +169,7 @@ type UserNames struct {
 // PutRoleRequest creates or replaces a role. The name in the path overrides that in the body.
 type PutRoleRequest struct {
 	NamePath
-	Body definitions.Role
+	Body RoleDefinition
 }
 
 // PatchRoleRequest changes a part of a role.
@@ -181,18 +180,18 @@ type PatchRoleRequest struct {
 
 // RolePatch holds the parts of a role to change. Omitted parts stay as they are.
 type RolePatch struct {
-	Description *string           `json:"description,omitempty"`
-	Tags        *definitions.Tags `json:"tags,omitempty"`
-	Permissions []RolePatterns    `json:"permissions,omitempty"`
+	Description *string        `json:"description,omitempty"`
+	Tags        *Tags          `json:"tags,omitempty"`
+	Permissions []RolePatterns `json:"permissions,omitempty"`
 }
 
 // RolePatterns replaces the patterns of a role in a tenant. Its rules there stay.
 type RolePatterns struct {
-	VHost     string                  `json:"vhost"`
-	Configure string                  `json:"configure"`
-	Write     string                  `json:"write"`
-	Read      string                  `json:"read"`
-	Topics    []definitions.TopicRule `json:"topics,omitempty"` // each replaces the topic rule for the same exchange
+	VHost     string      `json:"vhost"`
+	Configure string      `json:"configure"`
+	Write     string      `json:"write"`
+	Read      string      `json:"read"`
+	Topics    []TopicRule `json:"topics,omitempty"` // each replaces the topic rule for the same exchange
 }
 
 // RoleTenantPath names a role's patterns and rules in a tenant.
@@ -237,4 +236,20 @@ type Identity struct {
 	Queues        int       `json:"queues"` // the number of queues that the identity has declared
 	Revoked       bool      `json:"revoked"`
 	RevokedAt     time.Time `json:"revoked_at,omitzero"`
+}
+
+// UserSettings is the part of a definition that is also the body of PUT /api/users/{name}.
+type UserSettings struct {
+	Password  *string `json:"password,omitempty"`
+	Hash      *string `json:"password_hash,omitempty"`
+	Algorithm string  `json:"hashing_algorithm,omitempty"`
+	Tags      *Tags   `json:"tags,omitempty"`
+	// Roles, a Trivium extension, stay unchanged if they are omitted.
+	Roles *[]string `json:"roles,omitempty"`
+	// Keep leaves the password unchanged. It is a Trivium extension.
+	Keep Bool `json:"keep_password,omitempty"`
+	// KeepTags leaves the tags unchanged, and takes the place of tags. It is a Trivium extension.
+	KeepTags Bool `json:"keep_tags,omitempty"`
+	// The SCRAM keys are a Trivium extension too.
+	auth.ExportedScram
 }

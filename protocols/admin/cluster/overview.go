@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -76,8 +77,16 @@ func getOverview(c *request.Caller, _ *api.NoParameters) (*api.Overview, error) 
 	return &out, nil
 }
 
-func getHistory(c *request.Caller, req *api.HistoryRequest) ([]status.HistoryPoint, error) {
-	return c.Status.History(req.Since), nil
+func getHistory(c *request.Caller, req *api.HistoryRequest) ([]api.HistoryPoint, error) {
+	points := []api.HistoryPoint{}
+	for _, p := range c.Status.History(req.Since) {
+		protocols := map[kernel.Protocol]api.ProtocolPoint{}
+		for protocol, traffic := range p.Protocols {
+			protocols[protocol] = api.ProtocolPoint(traffic)
+		}
+		points = append(points, api.HistoryPoint{Time: p.Time, Ready: p.Ready, Unacked: p.Unacked, Protocols: protocols})
+	}
+	return points, nil
 }
 
 func getVersion(*request.Caller, *api.NoParameters) (string, error) {

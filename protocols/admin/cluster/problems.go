@@ -44,9 +44,9 @@ func listProblems(c *request.Caller, req *api.TenantPath) (*rest.Rows[api.Proble
 // describeProblem returns what the user may see of a problem. Users without the monitoring tag see the problems of
 // their virtual hosts, and the public text of cluster problems that make their clients wait.
 func describeProblem(c *request.Caller, p *problem.Problem) (_ api.Problem, visible bool) {
-	info := api.Problem{Severity: p.Severity, Kind: p.Kind, VHost: p.Tenant, Title: p.Title, Since: p.Since.UnixMilli()}
+	info := api.Problem{Severity: string(p.Severity), Kind: string(p.Kind), VHost: p.Tenant, Title: p.Title, Since: p.Since.UnixMilli()}
 	if c.HasRole(api.RoleMonitoring) {
-		info.Name, info.ObjectType, info.Object = p.Name, p.Object.Type, p.Object.Name
+		info.Name, info.ObjectType, info.Object = p.Name, string(p.Object.Type), p.Object.Name
 		info.Message, info.Advice = p.Message, p.Advice
 		if p.Node != "" {
 			info.Node = request.NodeName(p.Node)
@@ -62,7 +62,7 @@ func describeProblem(c *request.Caller, p *problem.Problem) (_ api.Problem, visi
 	switch p.Object.Type {
 	case problem.QueueObject, problem.TopicObject, problem.ExchangeObject,
 		problem.RouteObject, problem.ShovelObject, problem.GroupObject:
-		info.ObjectType, info.Object = p.Object.Type, p.Object.Name
+		info.ObjectType, info.Object = string(p.Object.Type), p.Object.Name
 	}
 	if p.Name == info.Object || p.Kind == problem.Discards || p.Kind == problem.Refusals { // these kinds are named by reason
 		info.Name = p.Name

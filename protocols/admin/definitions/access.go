@@ -8,24 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
-
-// UserSettings is the part of a definition that is also the body of PUT /api/users/{name}.
-type UserSettings struct {
-	Password  *string `json:"password,omitempty"`
-	Hash      *string `json:"password_hash,omitempty"`
-	Algorithm string  `json:"hashing_algorithm,omitempty"`
-	Tags      *Tags   `json:"tags,omitempty"`
-	// Roles, a Trivium extension, stay unchanged if they are omitted.
-	Roles *[]string `json:"roles,omitempty"`
-	// Keep leaves the password unchanged. It is a Trivium extension.
-	Keep Bool `json:"keep_password,omitempty"`
-	// KeepTags leaves the tags unchanged, and takes the place of tags. It is a Trivium extension.
-	KeepTags Bool `json:"keep_tags,omitempty"`
-	// The SCRAM keys are a Trivium extension too.
-	auth.ExportedScram
-}
 
 var variableReference = regexp.MustCompile(`^\$(\{[A-Za-z_]\w*(:?[-?][^}]*)?\}|\([A-Za-z_]\w*\))$`)
 
@@ -33,8 +17,8 @@ var variableReference = regexp.MustCompile(`^\$(\{[A-Za-z_]\w*(:?[-?][^}]*)?\}|\
 // a reference, so anyone who can read the file or its template would know the secret.
 func IsVariableReference(secret string) bool { return variableReference.MatchString(secret) }
 
-// Spec converts the settings of a user.
-func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
+// ParseUser converts the settings of a user.
+func ParseUser(s *api.UserSettings, name string) (users.UserSpec, error) {
 	spec := users.UserSpec{
 		Name:          name,
 		KeepTags:      bool(s.KeepTags),
@@ -84,38 +68,12 @@ func Administrators(text []byte) (names []string) {
 	return names
 }
 
-// Permission describes a user's permissions in a virtual host.
-type Permission struct {
-	User      string `json:"user"`
-	VHost     string `json:"vhost"`
-	Configure string `json:"configure"`
-	Write     string `json:"write"`
-	Read      string `json:"read"`
-}
-
-// TopicPermission describes the routing keys that a user may use on an exchange.
-type TopicPermission struct {
-	User     string `json:"user"`
-	VHost    string `json:"vhost"`
-	Exchange string `json:"exchange"`
-	Write    string `json:"write"`
-	Read     string `json:"read"`
-}
-
 // undefined is RabbitMQ's value for an unset default queue type.
 const undefined = "undefined"
 
-// VHostSettings is the part of a definition that is also the body of PUT /api/vhosts/{vhost}.
-type VHostSettings struct {
-	Description string `json:"description"`
-	Tags        Tags   `json:"tags,omitzero"`
-	Tracing     Bool   `json:"tracing,omitempty"`
-	DefaultType string `json:"default_queue_type,omitempty"`
-}
-
-// Tenant converts and validates the body. Without a default queue type, an existing
+// ParseTenant converts and validates the body. Without a default queue type, an existing
 // virtual host keeps its own.
-func (s *VHostSettings) Tenant(service *topology.Service, name string) (kernel.Tenant, error) {
+func ParseTenant(s *api.VHostSettings, service *topology.Service, name string) (kernel.Tenant, error) {
 	old, _ := service.Tenant(name)
 	t := kernel.Tenant{Name: name, Description: s.Description, Tags: s.Tags, DefaultQueueType: old.DefaultQueueType}
 	if s.Tracing {

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // The size of a commit is the JSON text of its objects, and objectOverhead for each, in bytes. Every other change of the
@@ -46,10 +47,10 @@ func addEntry[T any](a *accessCommit, action string, object *T, details func(*T)
 }
 
 // isOfAccess reports whether the change is one of a role, a user, a revocation or a right.
-func (c *Change) isOfAccess() bool { return slices.Contains(brokerSections, c.id.kind.section) }
+func (c *objectChange) isOfAccess() bool { return slices.Contains(brokerSections, c.id.kind.section) }
 
 // holder returns the user whose access the change concerns, or "" for a role.
-func (c *Change) holder() string {
+func (c *objectChange) holder() string {
 	if c.id.kind == userKind || c.id.kind == revocationKind {
 		return c.Name
 	}
@@ -95,8 +96,8 @@ func (c *Changes) planAccess(after *access.Directory) {
 		commitOf(v.User).setACLs(&p.acls[i])
 	}
 
-	for _, change := range c.Changes {
-		if change.Action == Delete && change.isOfAccess() {
+	for _, change := range c.list {
+		if change.Action == api.ActionDelete && change.isOfAccess() {
 			commitOf(change.holder()).drop(change.have)
 		}
 	}
@@ -106,7 +107,7 @@ func (c *Changes) planAccess(after *access.Directory) {
 			"%d changes of roles, existing users and their rights need one commit of %s (limit %s); "+
 				"change or prune fewer users at a time, give them a shared role, or use `trivium definitions import`",
 			len(first.entries), humanize.IBytes(uint64(first.bytes)), humanize.IBytes(maxAccessBytes))
-		c.file.report(true, Problem{Kind: "plan", Name: "access", Reason: reason})
+		c.file.report(true, api.ImportProblem{Kind: "plan", Name: "access", Reason: reason})
 	}
 }
 
@@ -116,7 +117,7 @@ func (c *Changes) batchNewUsers(after *access.Directory) map[string]*accessCommi
 	bytes := map[string]int{} // by user
 	isOwner := map[string]bool{}
 	dropsUser := false
-	for _, change := range c.Changes {
+	for _, change := range c.list {
 		switch {
 		case change.isOfAccess():
 			size := objectOverhead
@@ -125,7 +126,7 @@ func (c *Changes) batchNewUsers(after *access.Directory) map[string]*accessCommi
 			}
 			bytes[change.holder()] += size
 			first.bytes += size
-			dropsUser = dropsUser || (change.Action == Delete && change.id.kind == userKind)
+			dropsUser = dropsUser || (change.Action == api.ActionDelete && change.id.kind == userKind)
 		case change.id.kind.owned && change.want != nil:
 			isOwner[change.want.text("user")] = true
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // statesOfApply applies a file with pruning, and returns every state of the catalog from before to after.
@@ -55,15 +56,15 @@ func (g accessGenerator) some(list ...string) []string {
 
 func (g accessGenerator) pattern() string { return g.one("", ".*", "^a", "^b|amq", "a|c") }
 
-func (g accessGenerator) rule(tenant string) Rule {
-	r := Rule{VHost: tenant, Write: g.pattern(), Read: g.pattern(), MQTT: []MQTTRule{}, ACLs: []ACL{}}
+func (g accessGenerator) rule(tenant string) api.RolePermission {
+	r := api.RolePermission{VHost: tenant, Write: g.pattern(), Read: g.pattern(), MQTT: []api.MQTTRule{}, ACLs: []api.ACL{}}
 	for _, name := range g.some(someNames...) {
 		effect := g.one("allow", "allow", "deny")
-		r.MQTT = append(r.MQTT, MQTTRule{Effect: effect, Access: g.one("read", "write"), Filter: name + "/#"})
+		r.MQTT = append(r.MQTT, api.MQTTRule{Effect: effect, Access: g.one("read", "write"), Filter: name + "/#"})
 	}
 	for _, name := range g.some(someNames...) {
 		effect := g.one("allow", "deny")
-		r.ACLs = append(r.ACLs, ACL{Effect: effect, Access: g.one("read", "write"), Resource: "queue", Name: name})
+		r.ACLs = append(r.ACLs, api.ACL{Effect: effect, Access: g.one("read", "write"), Resource: "queue", Name: name})
 	}
 	return r
 }
@@ -74,7 +75,11 @@ func (g accessGenerator) file() string {
 	roles, users := g.some(someRoles...), g.some(someUsers...)
 
 	for _, name := range roles {
-		add("roles", Role{Name: name, Tags: g.some(kernel.TagMonitoring), Permissions: []Rule{g.rule(g.one("/", "shop", "*"))}})
+		add("roles", api.RoleDefinition{
+			Name:        name,
+			Tags:        g.some(kernel.TagMonitoring),
+			Permissions: []api.RolePermission{g.rule(g.one("/", "shop", "*"))},
+		})
 	}
 	for _, name := range users {
 		add("users", fields{"name": name, "roles": g.some(roles...), "tags": g.one("", "", "monitoring", "administrator")})
@@ -96,10 +101,16 @@ func (g accessGenerator) file() string {
 	for _, tenant := range someTenants {
 		add("vhosts", fields{"name": tenant})
 		for _, user := range g.some(users...) {
-			add("permissions", Permission{user, tenant, "", g.pattern(), g.pattern()})
+			add("permissions", api.Permission{User: user, VHost: tenant, Configure: "", Write: g.pattern(), Read: g.pattern()})
 		}
 		for _, user := range g.some(users...) {
-			add("topic_permissions", TopicPermission{user, tenant, kernel.ExchangeTopic, g.pattern(), g.pattern()})
+			add("topic_permissions", api.TopicPermission{
+				User:     user,
+				VHost:    tenant,
+				Exchange: kernel.ExchangeTopic,
+				Write:    g.pattern(),
+				Read:     g.pattern(),
+			})
 		}
 		for _, user := range g.some(append(g.some(users...), kernel.AnyUser, someDevice)...) {
 			rule := g.rule(tenant)
@@ -164,7 +175,7 @@ func fleetFile(devices int, prefix string) string {
 	for i := range devices {
 		name := fmt.Sprint("d", i)
 		users = append(users, fields{"name": name})
-		rules = append(rules, MQTTPermission{name, "/", []MQTTRule{
+		rules = append(rules, MQTTPermission{name, "/", []api.MQTTRule{
 			{Effect: "allow", Access: "write", Filter: prefix + "/#"},
 			{Effect: "deny", Access: "write", Filter: prefix + "/keys"},
 		}})

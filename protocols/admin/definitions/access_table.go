@@ -4,32 +4,13 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// AccessRow is a line in the table of all that users and roles may do: a rule, a pattern, a topic permission or a tag.
-type AccessRow struct {
-	VHost    string `json:"vhost"`
-	User     string `json:"user,omitempty"`
-	Role     string `json:"role,omitempty"`
-	Effect   string `json:"effect"` // allow, deny, or narrow for a topic permission
-	Access   string `json:"access"`
-	Resource string `json:"resource"`
-	// Match says in words what the other fields select.
-	Match string `json:"match"`
-
-	Filter   string   `json:"filter,omitempty"`
-	Except   []string `json:"except,omitempty"`
-	Others   bool     `json:"others,omitempty"`
-	Name     string   `json:"name,omitempty"`
-	Prefix   string   `json:"prefix,omitempty"`
-	Pattern  string   `json:"pattern,omitempty"`
-	Exchange string   `json:"exchange,omitempty"`
-}
-
-// Rows returns a row for each part of a rule, with the user or the role of holder.
-func (r *Rule) Rows(holder AccessRow) (rows []AccessRow) {
-	add := func(effect, access, resource, match string) *AccessRow {
-		rows = append(rows, AccessRow{
+// PermissionRows returns a row for each part of a rule, with the user or the role of holder.
+func PermissionRows(r *api.RolePermission, holder api.AccessRow) (rows []api.AccessRow) {
+	add := func(effect, access, resource, match string) *api.AccessRow {
+		rows = append(rows, api.AccessRow{
 			VHost:    r.VHost,
 			User:     holder.User,
 			Role:     holder.Role,
@@ -71,20 +52,20 @@ func (r *Rule) Rows(holder AccessRow) (rows []AccessRow) {
 	return rows
 }
 
-// Rows returns a row for each tag of a role, and for each part of its permissions.
-func (info *Role) Rows() []AccessRow {
-	holder := AccessRow{Role: info.Name}
+// RoleRows returns a row for each tag of a role, and for each part of its permissions.
+func RoleRows(info *api.RoleDefinition) []api.AccessRow {
+	holder := api.AccessRow{Role: info.Name}
 	rows := TagRows(holder, info.Tags)
 	for i := range info.Permissions {
-		rows = append(rows, info.Permissions[i].Rows(holder)...)
+		rows = append(rows, PermissionRows(&info.Permissions[i], holder)...)
 	}
 	return rows
 }
 
 // TagRows returns a row for each tag of the user or the role of holder.
-func TagRows(holder AccessRow, tags []string) (rows []AccessRow) {
+func TagRows(holder api.AccessRow, tags []string) (rows []api.AccessRow) {
 	for _, tag := range tags {
-		rows = append(rows, AccessRow{
+		rows = append(rows, api.AccessRow{
 			VHost:    kernel.AnyName,
 			User:     holder.User,
 			Role:     holder.Role,

@@ -3,10 +3,7 @@ package definitions
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/rs/zerolog"
 
@@ -16,28 +13,21 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
-// Report summarizes a plan.
-type Report struct {
-	Objects  map[string]int `json:"objects"` // by section: how many are, or would be, written
-	Problems []Problem      `json:"problems"`
-	Warnings []Problem      `json:"warnings,omitempty"` // unknown fields, and where the cluster will differ from the file
-	Merge    *Merge         `json:"merge,omitempty"`    // set if a file of several tenants is imported into one
-}
-
-// Refusal describes the problems as one error. It adds the warnings, because a misspelled field may be the cause.
-func (r *Report) Refusal() error {
+// ImportRefusal describes the problems as one error. It adds the warnings, because a misspelled field may be the cause.
+func ImportRefusal(r *api.ImportReport) error {
 	// Other warnings may explain a problem, as that of a misspelled field does. These describe an import that is not made.
-	warnings := slices.DeleteFunc(slices.Clone(r.Warnings), func(w Problem) bool {
+	warnings := slices.DeleteFunc(slices.Clone(r.Warnings), func(w api.ImportProblem) bool {
 		return w.Reason == createdStopped || w.Reason == stoppedByImport
 	})
-	return describeProblems(slices.Concat(r.Problems, warnings))
+	return api.DescribeProblems(slices.Concat(r.Problems, warnings))
 }
 
 // LogWarnings logs the warnings of an import that has been made.
-func (r *Report) LogWarnings(log zerolog.Logger) {
+func LogWarnings(r *api.ImportReport, log zerolog.Logger) {
 	for _, warning := range r.Warnings {
 		log.Warn().Stringer("warning", warning).Msg("imported definitions, but the cluster differs from the file")
 	}
@@ -57,8 +47,8 @@ type Importer struct {
 func (p *Plan) Overflowed() bool { return p.problemBytes > maxProblemBytes }
 
 // Report returns what the plan writes, and the problems with the rest.
-func (p *Plan) Report() Report {
-	return Report{
+func (p *Plan) Report() api.ImportReport {
+	return api.ImportReport{
 		Problems: p.problems,
 		Warnings: p.warnings,
 		Objects: map[string]int{
@@ -82,22 +72,8 @@ func (p *Plan) Report() Report {
 	}
 }
 
-// maxListedProblems is how many problems an error message names.
-const maxListedProblems = 20
-
 // Refusal describes the plan's problems as one error.
-func (p *Plan) Refusal() error { return describeProblems(p.problems) }
-
-func describeProblems(problems []Problem) error {
-	var lines []string
-	for _, problem := range problems[:min(len(problems), maxListedProblems)] {
-		lines = append(lines, fmt.Sprintf("%.500s", problem))
-	}
-	if more := len(problems) - len(lines); more > 0 {
-		lines = append(lines, fmt.Sprintf("and %d more", more))
-	}
-	return errors.New(strings.Join(lines, "; "))
-}
+func (p *Plan) Refusal() error { return api.DescribeProblems(p.problems) }
 
 // Apply writes the planned objects in dependency order. After an error some may have been written.
 func (p *Plan) Apply(ctx context.Context, importer Importer) error {
@@ -172,7 +148,7 @@ func (p *Plan) applyTenants(ctx context.Context, w *writer) {
 
 func (p *Plan) applyUserQuotas(ctx context.Context, w *writer) {
 	for _, q := range p.userQuotas {
-		scope := q.Scope()
+		scope := ParseScope(q.QuotaScope)
 		w.commit(
 			ctx,
 			"quotas of",

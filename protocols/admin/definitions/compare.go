@@ -7,86 +7,23 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
-// Comparison says how a cluster differs from a file, as the changes that remove the differences. It has no secrets.
-type Comparison struct {
-	Changes []Change `json:"changes"`
-	// Problems are the invalid parts of the file. If there are any, nothing is applied.
-	Problems []Problem `json:"problems"`
-	// Warnings describe the parts of the file that have no effect or seem mistaken. They do not count as differences.
-	Warnings []Problem `json:"warnings"`
-	// Unlisted are objects that only the cluster has, and that stay. Those with a command count as differences.
-	Unlisted []Unlisted `json:"unlisted"`
-	// Stops are the objects whose owners will lack a right that they need.
-	Stops []Problem `json:"stops,omitempty"`
-	// Losses name each queue and topic whose stored messages a lower limit would discard, with their present number.
-	Losses []string `json:"losses,omitempty"`
-	// Confirmation is set if a change has a risk. Applying the changes then needs this value.
-	Confirmation string `json:"confirmation,omitempty"`
-}
-
-// Action is what a Change does.
-type Action string
-
-// The actions.
-const (
-	Create Action = "create"
-	Update Action = "update"
-	Delete Action = "delete"
-)
-
-// Change is the creation, update or deletion of one object.
-type Change struct {
-	Action      Action       `json:"action"` // create, update or delete.
-	Kind        string       `json:"kind"`
-	VHost       string       `json:"vhost,omitempty"`
-	Name        string       `json:"name"`
-	Differences []Difference `json:"differences,omitempty"` // Of an update.
-	// Matches say what a policy or rules apply to once all changes are made.
-	Matches []string `json:"matches,omitempty"`
-	// Risk says why the change needs a confirmation, for example because it can discard messages.
-	Risk string `json:"risk,omitempty"`
-	// Impossible says why the change cannot be made in place. With any such change, nothing is applied.
-	Impossible string `json:"impossible,omitempty"`
-
-	Section string `json:"section,omitempty"` // Of the file that has the object.
-	Index   int    `json:"index"`             // Of the object in that section.
-
+// objectChange is a change together with the objects that it compares.
+type objectChange struct {
+	api.DefinitionsChange
 	id         objectID
 	have, want *object // have is nil for a creation, and want for a deletion
 }
 
-// Object names the object of the change.
-func (c *Change) Object() string { return describeObject(c.Kind, c.VHost, c.Name) }
-
-func describeObject(kind, vhost, name string) string {
-	switch {
-	case kind == quotasKind.name: // the name describes the scope
-		return "quotas of " + name
-	case vhost == "":
-		return fmt.Sprintf("%s '%s'", kind, name)
-	}
-	return fmt.Sprintf("%s '%s' in vhost '%s'", kind, name, vhost)
-}
-
 // differs reports whether the change has a difference in a field, or in a key of that field.
-func (c *Change) differs(field string) bool {
-	return slices.ContainsFunc(c.Differences, func(d Difference) bool { return d.root() == field })
-}
-
-// Summary lists the differences of an update in one line.
-func (c *Change) Summary() string {
-	parts := make([]string, len(c.Differences))
-	for i, d := range c.Differences {
-		parts[i] = d.String()
-	}
-	return strings.Join(parts, "; ")
+func (c *objectChange) differs(field string) bool {
+	return slices.ContainsFunc(c.Differences, func(d api.DefinitionsDifference) bool { return rootField(d) == field })
 }
 
 // Options configures Compare.
@@ -105,9 +42,10 @@ type Options struct {
 	Connect func(vhost string) (*broker.Conn, error)
 }
 
-// Changes is a Comparison that can be applied.
+// Changes is a DefinitionsComparison that can be applied.
 type Changes struct {
-	Comparison
+	api.DefinitionsComparison
+	list []objectChange // Compare copies the changes to the field Changes
 
 	b       *Cluster
 	options Options
@@ -144,11 +82,14 @@ func Compare(ctx context.Context, b *Cluster, f *File, options Options) (*Change
 		c.warnOfUnlistedTransfers()
 	}
 
+	c.Changes = make([]api.DefinitionsChange, len(c.list))
+	for i := range c.list {
+		c.Changes[i] = c.list[i].DefinitionsChange
+	}
 	c.Confirmation = c.confirmation()
-	c.Problems = append([]Problem{}, c.file.problems...)
-	c.Warnings = append([]Problem{}, c.file.warnings...)
-	c.Changes = append([]Change{}, c.Changes...)
-	c.Unlisted = append([]Unlisted{}, c.Unlisted...)
+	c.Problems = append([]api.ImportProblem{}, c.file.problems...)
+	c.Warnings = append([]api.ImportProblem{}, c.file.warnings...)
+	c.Unlisted = append([]api.UnlistedObject{}, c.Unlisted...)
 	return c, ctx.Err()
 }
 
@@ -195,29 +136,30 @@ func (c *Changes) findChanges(ctx context.Context) {
 	c.listOmittedQuotas()
 	c.logs = map[objectID]*logChange{}
 	for _, want := range c.file.objects {
-		change := newChange(Create, want)
+		change := newChange(api.ActionCreate, want)
 		change.Section, change.Index = want.section, want.index
 		change.have, change.want = c.cluster.byID[want.objectID], want
 		if change.have != nil {
-			change.Action = Update
+			change.Action = api.ActionUpdate
 			change.Differences = c.compareObject(change.have, want)
 		}
 		if want.kind == topicKind || want.kind == queueKind {
 			c.compareLog(&change)
 		}
 		if change.have != nil || !isEmpty(want) {
-			c.Changes = append(c.Changes, change)
+			c.list = append(c.list, change)
 		}
 	}
 
 	c.comparePasswords(ctx)
-	c.Changes = slices.DeleteFunc(c.Changes, func(change Change) bool {
-		return change.Action == Update && len(change.Differences) == 0
+	c.list = slices.DeleteFunc(c.list, func(change objectChange) bool {
+		return change.Action == api.ActionUpdate && len(change.Differences) == 0
 	})
 }
 
-func newChange(action Action, o *object) Change {
-	return Change{Action: action, Kind: o.kind.name, VHost: o.vhost, Name: o.name, id: o.objectID, have: o}
+func newChange(action api.ChangeAction, o *object) objectChange {
+	described := api.DefinitionsChange{Action: action, Kind: o.kind.name, VHost: o.vhost, Name: o.name}
+	return objectChange{DefinitionsChange: described, id: o.objectID, have: o}
 }
 
 // isEmpty reports whether an object is equal to its absence, so that no export has it.
@@ -235,13 +177,13 @@ func isEmpty(o *object) bool {
 
 // sortChanges puts deletions last, and otherwise sorts by kind, tenant and name.
 func (c *Changes) sortChanges() {
-	rank := func(change *Change) int {
-		if change.Action == Delete {
+	rank := func(change *objectChange) int {
+		if change.Action == api.ActionDelete {
 			return 2*len(kinds) - slices.Index(kinds, change.id.kind)
 		}
 		return slices.Index(kinds, change.id.kind)
 	}
-	slices.SortStableFunc(c.Changes, func(a, b Change) int {
+	slices.SortStableFunc(c.list, func(a, b objectChange) int {
 		return cmp.Or(cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
 	})
 }
@@ -253,12 +195,12 @@ func (c *Changes) check(f *File) *Plan {
 	defer w.close()
 
 	final := draft{File: File{Globals: f.Globals}, fromRabbitMQ: f.isRabbitMQExport()}
-	for i := range c.Changes {
-		change := &c.Changes[i]
+	for i := range c.list {
+		change := &c.list[i]
 		switch change.Action {
-		case Create:
+		case api.ActionCreate:
 			change.Impossible = c.obstacleToCreation(change.want)
-		case Update:
+		case api.ActionUpdate:
 			change.Impossible = c.obstacleToUpdate(change)
 		}
 
@@ -303,23 +245,23 @@ func (c *Changes) obstacleToCreation(o *object) string {
 }
 
 // obstacleToUpdate returns why an update cannot be made in place, or "".
-func (c *Changes) obstacleToUpdate(change *Change) string {
+func (c *Changes) obstacleToUpdate(change *objectChange) string {
 	switch v := change.want.value.(type) {
 	case *queueEntry:
 		for _, d := range change.Differences {
 			switch {
-			case d.IsOfOwner():
+			case IsOfOwner(d):
 				return "the owner of a queue cannot change; leave the owner out of the file"
 			case d.Field == "paused" && v.Type == kernel.Stream.String():
 				return errPausedStream.Error()
-			case d.Field != "paused" && d.root() != "topic_config":
+			case d.Field != "paused" && rootField(d) != "topic_config":
 				return d.Field + " of a queue cannot change; " + change.remedy(d, "use a policy or another name")
 			}
 		}
 	case *exchangeEntry:
 		d := change.Differences[0]
 		return d.Field + " of an exchange cannot change; " + change.remedy(d, "use another name")
-	case *Route:
+	case *api.RouteDefinition:
 		if change.differs("topic") {
 			return "the topic of a route cannot change; use another name, or delete the route first"
 		}
@@ -334,33 +276,19 @@ func (c *Changes) obstacleToUpdate(change *Change) string {
 }
 
 // remedy says how to remove a difference in a field that cannot change. advice is for a field that the file gives.
-func (c *Change) remedy(d Difference, advice string) string {
-	if c.want.omits(d.root()) {
-		advice = fmt.Sprintf("add `%s: %s`", d.root(), clip(shown(field(c.have.value, d.root()))))
+func (c *objectChange) remedy(d api.DefinitionsDifference, advice string) string {
+	if c.want.omits(rootField(d)) {
+		advice = fmt.Sprintf("add `%s: %s`", rootField(d), clip(shown(field(c.have.value, rootField(d)))))
 	}
 	return fmt.Sprintf("%s, or delete the %s first", advice, c.Kind)
-}
-
-// Refusal returns why the changes cannot be applied, or nil.
-func (c *Comparison) Refusal() error {
-	problems := slices.Clone(c.Problems)
-	for _, change := range c.Changes {
-		if change.Impossible != "" {
-			problems = append(problems, Problem{change.Kind, change.VHost, change.Name, change.Impossible})
-		}
-	}
-	if len(problems) == 0 {
-		return nil
-	}
-	return describeProblems(problems)
 }
 
 // confirmation returns a checksum of the changes that have a risk, or "" if there are none. A user passes the checksum
 // back to confirm exactly the changes that were shown. If the cluster changes meanwhile and needs other risky changes,
 // the checksum no longer matches.
-func (c *Comparison) confirmation() string {
+func (c *Changes) confirmation() string {
 	var risky []string
-	for _, change := range c.Changes {
+	for _, change := range c.list {
 		if change.Risk != "" {
 			risky = append(risky, fmt.Sprintf("%s %s %s", change.Action, change.Object(), change.Summary()))
 		}

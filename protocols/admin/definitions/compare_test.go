@@ -100,7 +100,7 @@ func applyText(t testing.TB, b *Cluster, text string, prune ...string) {
 	brokertest.Must(t, compareText(t, b, text, prune...).Apply(t.Context(), Importer{Connect: connectTo(b)}))
 
 	if left := compareText(t, b, text, prune...); len(left.Changes)+len(left.Problems) > 0 {
-		t.Fatalf("comparison after applying: got %s, want no changes", jsonText(left.Comparison))
+		t.Fatalf("comparison after applying: got %s, want no changes", jsonText(left.DefinitionsComparison))
 	}
 }
 
@@ -211,7 +211,7 @@ func TestEveryFieldOfAFileIsCompared(t *testing.T) {
 			file[section][0][field] = json.RawMessage(value)
 
 			if got := compareText(t, b, jsonText(file)); len(got.Changes) == 0 {
-				t.Errorf("%s = %s: got %s, want a change", path, value, jsonText(got.Comparison))
+				t.Errorf("%s = %s: got %s, want a change", path, value, jsonText(got.DefinitionsComparison))
 			}
 		}
 	}
@@ -234,7 +234,7 @@ func TestExportHasNoDifferenceAndNoUnknownField(t *testing.T) {
 	got := compareText(t, b, exportText(b, ""), PruneKinds...)
 
 	if len(got.Changes)+len(got.Problems)+len(got.Warnings)+len(got.Unlisted) > 0 {
-		t.Errorf("comparison with the export: got %s, want an empty one", jsonText(got.Comparison))
+		t.Errorf("comparison with the export: got %s, want an empty one", jsonText(got.DefinitionsComparison))
 	}
 	applyText(t, openCluster(t), exportText(b, ""))
 }
@@ -280,7 +280,7 @@ exchanges: [{vhost: shop, name: amq.topic}]
 routes: [{vhost: shop, name: commands, topic: telemetry, template: a}]`)
 
 	if len(got.Changes)+len(got.Problems) > 0 {
-		t.Errorf("comparison: got %s, want no changes", jsonText(got.Comparison))
+		t.Errorf("comparison: got %s, want no changes", jsonText(got.DefinitionsComparison))
 	}
 }
 
@@ -383,7 +383,7 @@ func TestPasswordIsComparedInEveryForm(t *testing.T) {
 	} {
 		got := compareText(t, b, text)
 
-		shown := jsonText(got.Comparison)
+		shown := jsonText(got.DefinitionsComparison)
 		if len(got.Changes) != 1 || got.Changes[0].Summary() != "password: changes (secret)" ||
 			strings.Contains(shown, "-secret") {
 			t.Errorf("comparison with %.60s: got %s, want a password that changes and is not shown", text, shown)

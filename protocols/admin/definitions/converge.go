@@ -7,9 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// Applying a Comparison takes many commits, and may be interrupted after any of them. Clients keep working meanwhile.
+// Applying a comparison takes many commits, and may be interrupted after any of them. Clients keep working meanwhile.
 // No state in between may refuse what both the cluster and the file allow, or allow or discard what neither does:
 //
 //  1. Create and update the tenants.
@@ -37,8 +38,8 @@ func (d *draft) add(k *kind, value any) {
 }
 
 // addChange adds a creation, an update or the deletion of a policy. It ignores other deletions.
-func (d *draft) addChange(change *Change) {
-	if change.Action != Delete {
+func (d *draft) addChange(change *objectChange) {
+	if change.Action != api.ActionDelete {
 		d.add(change.id.kind, change.want.value)
 	} else if p, ok := change.have.value.(*policyEntry); ok {
 		d.dropped = append(d.dropped, catalog.DropPolicy{Tenant: p.VHost, Name: p.Name, Operator: bool(p.Operator)})
@@ -52,7 +53,7 @@ func (c *Changes) Apply(ctx context.Context, by Importer) error {
 		return invalid(err.Error())
 	}
 
-	if len(c.Changes) == 0 {
+	if len(c.list) == 0 {
 		return nil
 	}
 
@@ -62,7 +63,7 @@ func (c *Changes) Apply(ctx context.Context, by Importer) error {
 	w.total = p.size()
 
 	var paused []inVHost[string]
-	for _, change := range c.Changes {
+	for _, change := range c.list {
 		if change.differs("paused") {
 			paused = append(paused, inVHost[string]{change.VHost, change.Name})
 		}
@@ -105,8 +106,8 @@ func (c *Changes) writeLogs(ctx context.Context, w *writer, onlyEarly bool) {
 
 // deleteBindings deletes those of the pruned bindings that selects accepts.
 func (c *Changes) deleteBindings(ctx context.Context, w *writer, selects func(*object) bool) {
-	for _, change := range c.Changes {
-		if change.Action != Delete || change.id.kind != bindingKind || !selects(change.have) {
+	for _, change := range c.list {
+		if change.Action != api.ActionDelete || change.id.kind != bindingKind || !selects(change.have) {
 			continue
 		}
 

@@ -3,19 +3,11 @@ package definitions
 import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// QueueSettings is the part of a definition that is also the body of PUT /api/queues/{vhost}/{name}.
-type QueueSettings struct {
-	Durable    Bool              `json:"durable"`
-	AutoDelete Bool              `json:"auto_delete"`
-	Exclusive  Bool              `json:"exclusive,omitempty"`
-	Arguments  fieldtable.Object `json:"arguments"`
-}
-
-// Spec converts the settings of a queue. The declaration validates them.
-func (s *QueueSettings) Spec(name string) (spec topology.QueueSpec, err error) {
+// ParseQueue converts the settings of a queue. The declaration validates them.
+func ParseQueue(s *api.QueueSettings, name string) (spec topology.QueueSpec, err error) {
 	if s.Exclusive {
 		return spec, invalid("exclusive queues cannot be declared over HTTP")
 	}
@@ -24,17 +16,8 @@ func (s *QueueSettings) Spec(name string) (spec topology.QueueSpec, err error) {
 	return spec, err
 }
 
-// ExchangeSettings is the part of a definition that is also the body of PUT /api/exchanges/{vhost}/{name}.
-type ExchangeSettings struct {
-	Type       string            `json:"type"`
-	Durable    Bool              `json:"durable"`
-	AutoDelete Bool              `json:"auto_delete"`
-	Internal   Bool              `json:"internal"`
-	Arguments  fieldtable.Object `json:"arguments"`
-}
-
-// Exchange converts the settings of an exchange.
-func (s *ExchangeSettings) Exchange(name string) (kernel.Exchange, error) {
+// ParseExchange converts the settings of an exchange.
+func ParseExchange(s *api.ExchangeSettings, name string) (kernel.Exchange, error) {
 	args, err := s.Arguments.Arguments()
 	if err != nil {
 		return kernel.Exchange{}, err
@@ -60,16 +43,8 @@ func ExchangeName(name string) string {
 	return name
 }
 
-// PolicySettings is the part of a definition that is also the body of PUT /api/policies/{vhost}/{name}.
-type PolicySettings struct {
-	Pattern    *string            `json:"pattern"`
-	ApplyTo    string             `json:"apply-to"`
-	Definition *fieldtable.Object `json:"definition"`
-	Priority   Int                `json:"priority"`
-}
-
-// Policy converts and validates a PolicySettings. The result has no author, so the caller must set one.
-func (s *PolicySettings) Policy(vhost string, operator bool, name string) (kernel.Policy, error) {
+// ParsePolicy converts and validates a PolicySettings. The result has no author, so the caller must set one.
+func ParsePolicy(s *api.PolicySettings, vhost string, operator bool, name string) (kernel.Policy, error) {
 	p := kernel.Policy{
 		Tenant:   vhost,
 		Name:     name,

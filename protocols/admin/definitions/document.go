@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // objectID identifies an object in a file and in a cluster.
@@ -20,8 +21,8 @@ type objectID struct {
 }
 
 // problem returns a problem with the object.
-func (id objectID) problem(reason string) Problem {
-	return Problem{Kind: id.kind.name, VHost: clip(id.vhost), Name: clip(id.name), Reason: clip(reason)}
+func (id objectID) problem(reason string) api.ImportProblem {
+	return api.ImportProblem{Kind: id.kind.name, VHost: clip(id.vhost), Name: clip(id.name), Reason: clip(reason)}
 }
 
 // object is an object of a file or of a cluster.
@@ -58,7 +59,7 @@ type document struct {
 	// strict is set for diff and apply. It turns the warnings of an import into problems.
 	strict bool
 
-	problems, warnings []Problem
+	problems, warnings []api.ImportProblem
 	unknown            map[[2]string]*unknownField // by section and field
 }
 
@@ -84,9 +85,9 @@ func (d *document) readFile(f *File) {
 		switch {
 		case isForAnchors:
 		case !slices.Contains(objectSections, name) && !slices.Contains(otherSections, name):
-			d.report(d.strict, Problem{Kind: "section", Name: clip(name), Reason: "unknown section"})
+			d.report(d.strict, api.ImportProblem{Kind: "section", Name: clip(name), Reason: "unknown section"})
 		case f.repeated[name]:
-			d.report(d.strict, Problem{Kind: "section", Name: name, Reason: "duplicate section; only the last one is read"})
+			d.report(d.strict, api.ImportProblem{Kind: "section", Name: name, Reason: "duplicate section; only the last one is read"})
 		}
 	}
 
@@ -105,14 +106,14 @@ func (d *document) readFile(f *File) {
 	if d.foreign > 0 { // with another tenant's file, pruning would delete everything
 		isOnlyForeign := !slices.ContainsFunc(d.objects, func(o *object) bool { return o.vhost == d.tenant })
 		reason := fmt.Sprintf("%d objects name other tenants, and are left out", d.foreign)
-		d.report(isOnlyForeign, Problem{Kind: "vhost", Name: d.tenant, Reason: reason})
+		d.report(isOnlyForeign, api.ImportProblem{Kind: "vhost", Name: d.tenant, Reason: reason})
 	}
 }
 
 func (d *document) readSection(f *File, section string) {
 	list := field(f, section)
 	if list.Len() > 0 && d.tenant != "" && slices.Contains(brokerSections, section) {
-		d.report(false, Problem{Kind: "section", Name: section, Reason: "it has no effect in a single tenant"})
+		d.report(false, api.ImportProblem{Kind: "section", Name: section, Reason: "it has no effect in a single tenant"})
 		return
 	}
 
@@ -164,9 +165,9 @@ func (d *document) recordFields(o *object, members map[string]json.RawMessage, p
 		case !field(decoded, lower).IsValid():
 			d.recordUnknown(o, prefix+name)
 		case lower == "metadata":
-			nested = &VHostSettings{}
+			nested = &api.VHostSettings{}
 		case lower == "value" && isParameter && parameter.Component == ComponentOperatorPolicy:
-			nested = &PolicySettings{}
+			nested = &api.PolicySettings{}
 		case string(raw) != "null":
 			o.given = append(o.given, lower)
 		}
@@ -199,7 +200,7 @@ func (o *object) text(names ...string) string {
 }
 
 // report records a problem or a warning, up to maxWarnings of each.
-func (d *document) report(isProblem bool, p Problem) {
+func (d *document) report(isProblem bool, p api.ImportProblem) {
 	if isProblem {
 		d.problems = appendBounded(d.problems, p)
 	} else {
@@ -218,7 +219,7 @@ func (d *document) reportUnknownFields() {
 		}
 
 		isProblem := d.strict && slices.Contains(ownSections, section)
-		d.report(isProblem, Problem{Kind: section + " entry", VHost: clip(use.vhost), Name: clip(use.name), Reason: reason})
+		d.report(isProblem, api.ImportProblem{Kind: section + " entry", VHost: clip(use.vhost), Name: clip(use.name), Reason: reason})
 	}
 }
 
@@ -238,8 +239,8 @@ func (d *document) add(o *object, k *kind, name string) {
 }
 
 // addQuotas adds limits to those of a scope, which a file may have in several sections. from is the entry with them.
-func (d *document) addQuotas(from *object, scope QuotaScope, limits Limits) {
-	name := scope.Scope().String()
+func (d *document) addQuotas(from *object, scope api.QuotaScope, limits Limits) {
+	name := ParseScope(scope).String()
 	if known := valueOf[Quotas](d.byID[objectID{quotasKind, scope.VHost, name}]); known != nil {
 		known.Limits = Limits(kernel.Quotas(known.Limits).With(kernel.Quotas(limits)))
 	} else if len(limits) > 0 || from.kind == nil { // for a user or tenant without limits, see Changes.listOmittedQuotas

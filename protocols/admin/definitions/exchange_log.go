@@ -7,20 +7,11 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// ExchangeLog is an exchange log in responses and definitions files.
-type ExchangeLog struct {
-	Exchange string          `json:"exchange"`
-	VHost    string          `json:"vhost,omitempty"`
-	Topic    string          `json:"topic"`
-	User     string          `json:"user,omitempty"`     // empty: no permissions apply
-	Orphaned Bool            `json:"orphaned,omitempty"` // the user was deleted
-	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
-}
-
 // addExchangeLog plans an exchange log of a definitions file. A missing topic is created.
-func (p *Plan) addExchangeLog(d *ExchangeLog) error {
+func (p *Plan) addExchangeLog(d *api.ExchangeLogDefinition) error {
 	exchange := ExchangeName(d.Exchange)
 	name := cmp.Or(d.Topic, topology.DefaultLogTopic(exchange))
 	if err := cmp.Or(p.needVHost(d.VHost), topology.CheckExchangeLog(exchange, name)); err != nil {

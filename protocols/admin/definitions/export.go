@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // Section is one list of an export.
@@ -135,7 +136,7 @@ func (e *exporter) ownership(owner kernel.Owner, byRule bool) Ownership {
 func (e *exporter) users(add func(any)) {
 	for _, u := range e.b.Users() {
 		d := userEntry{Name: u.Name, Limits: Limits(PortableLimits(u.Quotas))}
-		d.Tags = new(Tags(orEmpty(u.Tags)))
+		d.Tags = new(api.Tags(orEmpty(u.Tags)))
 		d.ExportedScram = auth.ExportScram(&u)
 		if len(u.Roles) > 0 {
 			d.Roles = &u.Roles
@@ -156,7 +157,7 @@ func (e *exporter) users(add func(any)) {
 
 func (e *exporter) vhosts(add func(any)) {
 	for _, t := range e.b.Topology.Tenants() {
-		v := vhostEntry{Name: t.Name, VHostSettings: VHostSettings{Description: t.Description, Tags: orEmpty(t.Tags)}}
+		v := vhostEntry{Name: t.Name, VHostSettings: api.VHostSettings{Description: t.Description, Tags: orEmpty(t.Tags)}}
 		v.Metadata = v.VHostSettings
 		v.Metadata.DefaultType = t.DefaultQueueType.String()
 		add(v)
@@ -166,7 +167,7 @@ func (e *exporter) vhosts(add func(any)) {
 func (e *exporter) permissions(add func(any)) {
 	for _, p := range e.b.Permissions() {
 		if e.selected[p.Tenant] {
-			add(Permission{User: p.User, VHost: p.Tenant, Configure: p.Configure, Write: p.Write, Read: p.Read})
+			add(api.Permission{User: p.User, VHost: p.Tenant, Configure: p.Configure, Write: p.Write, Read: p.Read})
 		}
 	}
 }
@@ -174,7 +175,7 @@ func (e *exporter) permissions(add func(any)) {
 func (e *exporter) topicPermissions(add func(any)) {
 	for _, p := range e.b.TopicPermissions() {
 		if e.selected[p.Tenant] {
-			add(TopicPermission{User: p.User, VHost: p.Tenant, Exchange: p.Exchange, Write: p.Write, Read: p.Read})
+			add(api.TopicPermission{User: p.User, VHost: p.Tenant, Exchange: p.Exchange, Write: p.Write, Read: p.Read})
 		}
 	}
 }
@@ -241,18 +242,28 @@ func (e *exporter) quotas(add func(any)) {
 
 // portable returns a copy of the settings whose definition is not nil and has no keys that RabbitMQ rejects. A policy
 // with such keys is exported twice: without them for RabbitMQ, and in full as one of the trivium_policies.
-func (s *PolicySettings) portable() PolicySettings {
+func portable(s *api.PolicySettings) api.PolicySettings {
 	definition := maps.Clone(*cmp.Or(s.Definition, &fieldtable.Object{}))
 	maps.DeleteFunc(definition, func(key string, _ any) bool { return queuesettings.IsExtension(key) })
-	return PolicySettings{s.Pattern, s.ApplyTo, &definition, s.Priority}
+	return api.PolicySettings{
+		Pattern:    s.Pattern,
+		ApplyTo:    s.ApplyTo,
+		Definition: &definition,
+		Priority:   s.Priority,
+	}
 }
 
 func (e *exporter) policies(operator bool) (list []policyEntry) {
 	for _, p := range e.b.Topology.Policies() {
 		if e.selected[p.Tenant] && p.Operator == operator {
 			definition := fieldtable.Object(fieldtable.ObjectOf(p.Definition))
-			settings := PolicySettings{&p.Pattern, string(p.ApplyTo), &definition, Int(p.Priority)}
-			list = append(list, policyEntry{p.Name, e.vhostField(p.Tenant), Bool(operator), settings, e.ownership(p.Author, false)})
+			settings := api.PolicySettings{
+				Pattern:    &p.Pattern,
+				ApplyTo:    string(p.ApplyTo),
+				Definition: &definition,
+				Priority:   api.Int(p.Priority),
+			}
+			list = append(list, policyEntry{p.Name, e.vhostField(p.Tenant), api.Bool(operator), settings, e.ownership(p.Author, false)})
 		}
 	}
 	return list
@@ -260,7 +271,7 @@ func (e *exporter) policies(operator bool) (list []policyEntry) {
 
 func (e *exporter) portablePolicies(add func(any)) {
 	for _, p := range e.policies(false) {
-		p.PolicySettings = p.portable()
+		p.PolicySettings = portable(&p.PolicySettings)
 		if len(*p.Definition) > 0 && !e.complete {
 			add(p)
 		}
@@ -269,7 +280,7 @@ func (e *exporter) portablePolicies(add func(any)) {
 
 func (e *exporter) ownPolicies(add func(any)) {
 	for _, p := range slices.Concat(e.policies(false), e.policies(true)) {
-		if e.complete || len(*p.portable().Definition) < len(*p.Definition) {
+		if e.complete || len(*portable(&p.PolicySettings).Definition) < len(*p.Definition) {
 			add(p)
 		}
 	}
@@ -278,7 +289,7 @@ func (e *exporter) ownPolicies(add func(any)) {
 // parameters lists the operator policies, the limits of tenants and the shovels.
 func (e *exporter) parameters(add func(any)) {
 	for _, p := range e.policies(true) {
-		if settings := p.portable(); len(*settings.Definition) > 0 && !e.complete {
+		if settings := portable(&p.PolicySettings); len(*settings.Definition) > 0 && !e.complete {
 			add(parameterEntry{p.Name, p.VHost, ComponentOperatorPolicy, json.RawMessage(jsonText(settings)), false, p.Ownership})
 		}
 	}
@@ -286,7 +297,12 @@ func (e *exporter) parameters(add func(any)) {
 	for _, tenant := range e.tenants {
 		t, _ := e.b.Topology.Tenant(tenant) // a deleted tenant has no limits
 		if limits := PortableLimits(t.Quotas); len(limits) > 0 && !e.complete {
-			add(Parameter{e.vhostField(tenant), ComponentVHostLimits, "limits", limits})
+			add(api.RuntimeParameter{
+				VHost:     e.vhostField(tenant),
+				Component: ComponentVHostLimits,
+				Name:      "limits",
+				Value:     limits,
+			})
 		}
 	}
 
@@ -294,7 +310,7 @@ func (e *exporter) parameters(add func(any)) {
 		for _, spec := range e.b.Shovels.List(tenant) {
 			if spec.Parameters != nil && (spec.Result == nil || e.complete) {
 				owner := e.ownership(spec.Owner, false)
-				add(parameterEntry{spec.Name, e.vhostField(tenant), ComponentShovel, spec.Parameters, Bool(spec.Stopped), owner})
+				add(parameterEntry{spec.Name, e.vhostField(tenant), ComponentShovel, spec.Parameters, api.Bool(spec.Stopped), owner})
 			}
 		}
 	}
@@ -314,7 +330,7 @@ func (e *exporter) topics(add func(any)) {
 	for _, t := range e.b.Status.Topics(isExported) {
 		v := describeTopic(t.Topic)
 		v.VHost = e.vhostField(t.Tenant)
-		v.Implicit = Bool(!t.Log)
+		v.Implicit = api.Bool(!t.Log)
 		if e.b.Settings().SpreadByDefault && t.Partitions > 1 { // an import must not spread an older topic
 			v.Config[kernel.Placement] = t.Config.Get(kernel.Placement)
 		}
@@ -323,7 +339,7 @@ func (e *exporter) topics(add func(any)) {
 }
 
 func describeTopic(t *kernel.Topic) Topic {
-	v := Topic{Name: t.Name, Partitions: Int(t.Partitions), Retention: new(t.Retention.Millis()), Config: settingsOf(t, false)}
+	v := Topic{Name: t.Name, Partitions: api.Int(t.Partitions), Retention: new(t.Retention.Millis()), Config: settingsOf(t, false)}
 	if t.Retention.Bytes > 0 {
 		v.RetentionBytes = new(t.Retention.Bytes)
 	}
@@ -356,8 +372,8 @@ func (e *exporter) queues(add func(any)) {
 		v := queueEntry{
 			Name:          q.Name,
 			VHost:         e.vhostField(q.Address.Tenant),
-			Durable:       new(Bool(d.Durable)),
-			QueueSettings: QueueSettings{AutoDelete: Bool(d.AutoDelete), Arguments: arguments},
+			Durable:       new(api.Bool(d.Durable)),
+			QueueSettings: api.QueueSettings{AutoDelete: api.Bool(d.AutoDelete), Arguments: arguments},
 			Paused:        q.Spec.Paused,
 			Ownership:     e.ownership(d.Declarer, d.ByRule),
 		}
@@ -372,9 +388,9 @@ func (e *exporter) exchanges(add func(any)) {
 	for _, tenant := range e.tenants {
 		for _, x := range e.b.Status.Exchanges(tenant) {
 			if e.complete || !catalog.Predeclared(x.Name) {
-				settings := ExchangeSettings{Type: string(x.Type), AutoDelete: Bool(x.AutoDelete), Internal: Bool(x.Internal)}
+				settings := api.ExchangeSettings{Type: string(x.Type), AutoDelete: api.Bool(x.AutoDelete), Internal: api.Bool(x.Internal)}
 				settings.Arguments = fieldtable.ObjectOf(x.Arguments)
-				add(exchangeEntry{x.Name, e.vhostField(tenant), new(Bool(x.Durable)), settings})
+				add(exchangeEntry{x.Name, e.vhostField(tenant), new(api.Bool(x.Durable)), settings})
 			}
 		}
 	}
@@ -438,12 +454,12 @@ func compareBindings(a, b bindingEntry) int {
 
 func (e *exporter) exchangeLogs(add func(any)) {
 	for _, l := range e.b.Status.ExchangeLogs(e.tenants...) {
-		add(ExchangeLog{
+		add(api.ExchangeLogDefinition{
 			Exchange: l.Exchange,
 			VHost:    e.vhostField(l.Tenant),
 			Topic:    l.Topic,
 			User:     l.Owner.User(),
-			Orphaned: Bool(l.Owner.Orphaned()),
+			Orphaned: api.Bool(l.Owner.Orphaned()),
 			Kept:     DescribeKept(l.Owner),
 		})
 	}

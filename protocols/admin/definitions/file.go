@@ -19,37 +19,38 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // File is a definitions file exported by Trivium or RabbitMQ, for the whole broker
 // or for one virtual host.
 type File struct {
-	Users            []userEntry       `json:"users"`
-	VHosts           []vhostEntry      `json:"vhosts"`
-	Permissions      []Permission      `json:"permissions"`
-	TopicPermissions []TopicPermission `json:"topic_permissions"`
-	Policies         []policyEntry     `json:"policies"`
-	Parameters       []parameterEntry  `json:"parameters"`
-	Globals          []GlobalParameter `json:"global_parameters"`
-	Queues           []queueEntry      `json:"queues"`
-	Exchanges        []exchangeEntry   `json:"exchanges"`
-	Bindings         []bindingEntry    `json:"bindings"`
+	Users            []userEntry           `json:"users"`
+	VHosts           []vhostEntry          `json:"vhosts"`
+	Permissions      []api.Permission      `json:"permissions"`
+	TopicPermissions []api.TopicPermission `json:"topic_permissions"`
+	Policies         []policyEntry         `json:"policies"`
+	Parameters       []parameterEntry      `json:"parameters"`
+	Globals          []api.GlobalParameter `json:"global_parameters"`
+	Queues           []queueEntry          `json:"queues"`
+	Exchanges        []exchangeEntry       `json:"exchanges"`
+	Bindings         []bindingEntry        `json:"bindings"`
 
 	// Only the export of one virtual host has these.
-	Metadata VHostSettings `json:"metadata"`
-	Limits   Limits        `json:"limits"`
+	Metadata api.VHostSettings `json:"metadata"`
+	Limits   Limits            `json:"limits"`
 
 	// Trivium's own sections, which RabbitMQ ignores.
-	Topics        []Topic        `json:"topics"`
-	GroupConfigs  []groupConfig  `json:"group_configs"`
-	TopicBindings []bindingEntry `json:"topic_bindings"`
-	Routes        []Route        `json:"routes"`
-	OwnPolicies   []policyEntry  `json:"trivium_policies"` // replace Policies of the same name
+	Topics        []Topic               `json:"topics"`
+	GroupConfigs  []groupConfig         `json:"group_configs"`
+	TopicBindings []bindingEntry        `json:"topic_bindings"`
+	Routes        []api.RouteDefinition `json:"routes"`
+	OwnPolicies   []policyEntry         `json:"trivium_policies"` // replace Policies of the same name
 
-	ExchangeLogs []ExchangeLog `json:"exchange_logs"`
-	Roles        []Role        `json:"roles"`
-	Revoked      []Revocation  `json:"revoked_identities"`
-	Quotas       []Quotas      `json:"quotas"`
+	ExchangeLogs []api.ExchangeLogDefinition `json:"exchange_logs"`
+	Roles        []api.RoleDefinition        `json:"roles"`
+	Revoked      []Revocation                `json:"revoked_identities"`
+	Quotas       []Quotas                    `json:"quotas"`
 
 	MQTTPermissions []MQTTPermission `json:"mqtt_permissions"`
 	ACLs            []UserACLs       `json:"acls"`
@@ -67,7 +68,7 @@ func parseFile(text []byte) (*File, error) {
 	}
 
 	var f File
-	return &f, Decode(text, &f)
+	return &f, api.Decode(text, &f)
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -106,7 +107,7 @@ func (f *File) UnmarshalJSON(b []byte) error {
 
 type userEntry struct {
 	Name string `json:"name"`
-	UserSettings
+	api.UserSettings
 	Bcrypt    string `json:"bcrypt_hash,omitempty"` // exports have these in place of a password_hash that RabbitMQ could not read
 	Mosquitto string `json:"mosquitto_hash,omitempty"`
 	Limits    Limits `json:"limits"`
@@ -114,14 +115,14 @@ type userEntry struct {
 
 type vhostEntry struct {
 	Name string `json:"name"`
-	VHostSettings
-	Metadata VHostSettings `json:"metadata"`
-	Limits   Limits        `json:"limits,omitempty"`
+	api.VHostSettings
+	Metadata api.VHostSettings `json:"metadata"`
+	Limits   Limits            `json:"limits,omitempty"`
 }
 
 // or returns the settings with the empty ones taken from other. RabbitMQ exports them twice, at the top level and in
 // the metadata.
-func (s *VHostSettings) or(other VHostSettings) VHostSettings {
+func or(s *api.VHostSettings, other api.VHostSettings) api.VHostSettings {
 	other.Description = cmp.Or(s.Description, other.Description)
 	other.Tracing = s.Tracing
 	if len(s.Tags) > 0 {
@@ -138,8 +139,8 @@ type queueEntry struct {
 	VHost string `json:"vhost,omitempty"`
 	Type  string `json:"type,omitempty"` // exports of rabbitmqctl have it instead of x-queue-type
 	// Durable hides the field of QueueSettings, whose default is that of a PUT.
-	Durable *Bool `json:"durable"`
-	QueueSettings
+	Durable *api.Bool `json:"durable"`
+	api.QueueSettings
 	Paused      bool        `json:"paused,omitempty"`
 	TopicConfig TopicConfig `json:"topic_config,omitempty"` // the settings of the queue's log
 	Ownership
@@ -156,7 +157,7 @@ func (q *queueEntry) resolve(defaultType kernel.QueueType) (topology.QueueSpec, 
 		defaultType = named
 	}
 
-	spec, err := q.Spec(q.Name)
+	spec, err := ParseQueue(&q.QueueSettings, q.Name)
 	spec.Durable = bool(isDurable(q.Durable))
 	if err == nil {
 		err = spec.Resolve(q.VHost, defaultType)
@@ -168,12 +169,12 @@ type exchangeEntry struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost,omitempty"`
 	// Durable hides the field of ExchangeSettings, whose default is that of a PUT.
-	Durable *Bool `json:"durable"`
-	ExchangeSettings
+	Durable *api.Bool `json:"durable"`
+	api.ExchangeSettings
 }
 
 // isDurable applies RabbitMQ's default: a queue or exchange of a file is durable unless it says otherwise.
-func isDurable(given *Bool) Bool { return given == nil || *given }
+func isDurable(given *api.Bool) api.Bool { return given == nil || *given }
 
 type bindingEntry struct {
 	Source      string            `json:"source"`
@@ -208,10 +209,10 @@ type groupConfig struct {
 }
 
 type policyEntry struct {
-	Name     string `json:"name"`
-	VHost    string `json:"vhost,omitempty"`
-	Operator Bool   `json:"operator,omitempty"` // an export sets it only in trivium_policies
-	PolicySettings
+	Name     string   `json:"name"`
+	VHost    string   `json:"vhost,omitempty"`
+	Operator api.Bool `json:"operator,omitempty"` // an export sets it only in trivium_policies
+	api.PolicySettings
 	Ownership
 }
 
@@ -222,7 +223,7 @@ type parameterEntry struct {
 	Component string          `json:"component"`
 	Value     json.RawMessage `json:"value"`
 	// Only shovels have these; see ShovelParameter.
-	Stopped Bool `json:"stopped,omitempty"`
+	Stopped api.Bool `json:"stopped,omitempty"`
 	Ownership
 }
 
@@ -234,15 +235,15 @@ const (
 
 // Topic is a Kafka topic.
 type Topic struct {
-	Name           string `json:"name"`
-	VHost          string `json:"vhost,omitempty"`
-	Partitions     Int    `json:"partitions"`
-	Retention      *int64 `json:"retention_ms"` // -1 without a limit; see kernel.Retention.Millis
-	RetentionBytes *int64 `json:"retention_bytes,omitempty"`
+	Name           string  `json:"name"`
+	VHost          string  `json:"vhost,omitempty"`
+	Partitions     api.Int `json:"partitions"`
+	Retention      *int64  `json:"retention_ms"` // -1 without a limit; see kernel.Retention.Millis
+	RetentionBytes *int64  `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
 	Config TopicConfig `json:"config,omitempty"`
 	// Implicit means that a log which exists without having been created as a topic only gets the settings.
-	Implicit Bool `json:"implicit,omitempty"`
+	Implicit api.Bool `json:"implicit,omitempty"`
 }
 
 // TopicConfig holds settings of a topic or of a Kafka group, which are not validated.
@@ -296,7 +297,7 @@ func (f *File) RestrictTo(t *kernel.Tenant) { f.tenant = *t }
 
 // tenantSettings returns the virtual host of a restricted file.
 func (f *File) tenantSettings() vhostEntry {
-	settings := VHostSettings{Description: f.tenant.Description, Tags: f.tenant.Tags, DefaultType: f.Metadata.DefaultType}
+	settings := api.VHostSettings{Description: f.tenant.Description, Tags: f.tenant.Tags, DefaultType: f.Metadata.DefaultType}
 	return vhostEntry{Name: f.tenant.Name, VHostSettings: settings, Limits: f.Limits}
 }
 
@@ -314,18 +315,4 @@ func (f *File) moveToTenant() {
 		}
 	}
 	f.VHosts = []vhostEntry{f.tenantSettings()}
-}
-
-// GlobalParameter is a runtime parameter of the whole broker.
-type GlobalParameter struct {
-	Name  string `json:"name"`
-	Value any    `json:"value"`
-}
-
-// Parameter is a runtime parameter in a response, or the exported limits of a virtual host.
-type Parameter struct {
-	VHost     string `json:"vhost,omitempty"`
-	Component string `json:"component"`
-	Name      string `json:"name"`
-	Value     any    `json:"value"`
 }

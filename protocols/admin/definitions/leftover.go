@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // leftSections are the sections in which an import can leave differences between the file and the cluster.
@@ -17,7 +19,7 @@ var leftSections = []string{
 //
 // Clients may add bindings, so a binding that only the cluster has is normally not reported. It gets a warning only if
 // the import adds another binding between the same objects, or if known has that warning from an earlier import.
-func importWarnings(b *Cluster, f *File, known []string) []Problem {
+func importWarnings(b *Cluster, f *File, known []string) []api.ImportProblem {
 	c := &Changes{b: b, options: Options{KeepOmitted: true}, file: newDocument()}
 	c.file.keeps = func(section string) bool {
 		isBindings := section == "bindings" || section == "topic_bindings" // an export chooses between the two
@@ -30,12 +32,13 @@ func importWarnings(b *Cluster, f *File, known []string) []Problem {
 	c.findChanges(context.Background()) // no passwords are compared
 
 	added := map[[4]string]bool{} // the ends of the bindings that the import adds
-	for _, change := range c.Changes {
-		if change.Action == Create && change.id.kind == bindingKind {
+	for _, change := range c.list {
+		if change.Action == api.ActionCreate && change.id.kind == bindingKind {
 			added[bindingEnds(change.want)] = true
 		}
 
-		change.Differences = slices.DeleteFunc(change.Differences, func(d Difference) bool { return !isLeftByImport(&change, d) })
+		change.Differences = slices.DeleteFunc(change.Differences,
+			func(d api.DefinitionsDifference) bool { return !isLeftByImport(&change, d) })
 		if len(change.Differences) > 0 {
 			c.file.report(false, change.id.problem("an import leaves it as it is, although the file differs: "+change.Summary()))
 		}
@@ -53,7 +56,7 @@ func importWarnings(b *Cluster, f *File, known []string) []Problem {
 	return c.file.warnings
 }
 
-func isLeftByImport(change *Change, d Difference) bool {
+func isLeftByImport(change *objectChange, d api.DefinitionsDifference) bool {
 	switch change.id.kind {
 	case queueKind, topicKind, exchangeKind:
 		return true

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // The names of the marks that describe the last loaded file. A mark is a named value in the catalog.
@@ -28,7 +29,7 @@ const protocol kernel.Protocol = "http"
 var ErrInvalid = errors.New("invalid definitions")
 
 // editedWithUpgrade is the warning of a start whose file differs from the last one that an older program has imported.
-var editedWithUpgrade = Problem{
+var editedWithUpgrade = api.ImportProblem{
 	Kind: "file",
 	Name: "definitions.file",
 	Reason: "it was edited together with the upgrade, so this start cannot tell those edits from an operator's changes, " +
@@ -47,7 +48,7 @@ func HasLoaded(b *Cluster) bool {
 //
 // If skipUnsupported is set, Load skips the objects with problems and lists them in the report; otherwise any problem is
 // an ErrInvalid and nothing is imported. log may be nil.
-func Load(ctx context.Context, b *Cluster, log *audit.Log, content []byte, skipUnsupported bool) (*Report, error) {
+func Load(ctx context.Context, b *Cluster, log *audit.Log, content []byte, skipUnsupported bool) (*api.ImportReport, error) {
 	s := newSelection(b, content)
 	isDue := s.isFileEdited || b.RestartedAlone()
 	if !isDue && s.isFileRecorded {
@@ -63,7 +64,7 @@ func Load(ctx context.Context, b *Cluster, log *audit.Log, content []byte, skipU
 	p := planImport(b, f, append(s.warnings, warnings...))
 	s.recordUsers(p)
 
-	var report *Report
+	var report *api.ImportReport
 	if isDue {
 		if (len(p.problems) > 0 && !skipUnsupported) || p.Overflowed() {
 			return nil, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())

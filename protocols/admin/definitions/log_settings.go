@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
@@ -47,7 +48,7 @@ func settingsOf(t *kernel.Topic, withFields bool) TopicConfig {
 }
 
 // compareLog adds the differences in the log of a listed topic or queue to its change, and records a logChange.
-func (c *Changes) compareLog(change *Change) {
+func (c *Changes) compareLog(change *objectChange) {
 	queue := valueOf[queueEntry](c.file.byID[objectID{queueKind, change.VHost, change.Name}])
 	topic := valueOf[Topic](c.file.byID[objectID{topicKind, change.VHost, change.Name}])
 	l := &logChange{next: kernel.Topic{Tenant: change.VHost, Name: change.Name}}
@@ -61,14 +62,14 @@ func (c *Changes) compareLog(change *Change) {
 		l.next.Queue = &kernel.Queue{Type: spec.Type, Durable: spec.Durable, Arguments: spec.Arguments}
 	}
 
-	var list []Difference
+	var list []api.DefinitionsDifference
 	var err error
 	switch {
 	case change.id.kind == topicKind:
 		list, err = c.compareTopic(l, topic)
 	case topic == nil && l.stored != nil:
 		list, err = c.compareQueueLog(l, queue.TopicConfig)
-	case len(queue.TopicConfig) > 0 && (topic != nil || change.Action == Update):
+	case len(queue.TopicConfig) > 0 && (topic != nil || change.Action == api.ActionUpdate):
 		err = errNoOwnLog
 	}
 	if err != nil && (c.file.strict || l.stored != nil) { // the Plan of an import reports the rest
@@ -94,7 +95,7 @@ func (c *Changes) defaultType(tenant string) (named kernel.QueueType) {
 }
 
 // configure sets l.given and l.next.Config from the settings of a file, and returns how they differ from have.
-func (c *Changes) configure(l *logChange, name string, have, given TopicConfig) (_ []Difference, err error) {
+func (c *Changes) configure(l *logChange, name string, have, given TopicConfig) (_ []api.DefinitionsDifference, err error) {
 	kept := kernel.TopicConfig{}
 	for key, value := range have {
 		isChosenByCluster := key == kernel.Placement && (l.next.DefaultPlacement || c.b.Settings().SpreadByDefault)
@@ -107,7 +108,7 @@ func (c *Changes) configure(l *logChange, name string, have, given TopicConfig) 
 	}
 
 	l.next.Config = l.given
-	return slices.DeleteFunc(keyDifferences(name, have, l.given), func(d Difference) bool {
+	return slices.DeleteFunc(keyDifferences(name, have, l.given), func(d api.DefinitionsDifference) bool {
 		key := strings.TrimPrefix(d.Field, name+".")
 		if retentionFields[key] != "" {
 			return name == "config" // the fields of a topic show it
@@ -117,7 +118,7 @@ func (c *Changes) configure(l *logChange, name string, have, given TopicConfig) 
 	}), nil
 }
 
-func (c *Changes) compareQueueLog(l *logChange, given TopicConfig) ([]Difference, error) {
+func (c *Changes) compareQueueLog(l *logChange, given TopicConfig) ([]api.DefinitionsDifference, error) {
 	have := settingsOf(l.stored, true)
 	list, err := c.configure(l, "topic_config", have, given)
 	for name := range retentionFields {
@@ -128,7 +129,7 @@ func (c *Changes) compareQueueLog(l *logChange, given TopicConfig) ([]Difference
 	return list, err
 }
 
-func (c *Changes) compareTopic(l *logChange, v *Topic) ([]Difference, error) {
+func (c *Changes) compareTopic(l *logChange, v *Topic) ([]api.DefinitionsDifference, error) {
 	list, err := c.configure(l, "config", TopicConfig(l.next.Config), v.Config)
 	if err != nil {
 		return nil, err
@@ -149,7 +150,7 @@ func (c *Changes) compareTopic(l *logChange, v *Topic) ([]Difference, error) {
 		base = l.next.Retention
 	}
 	l.next.Retention = l.given.Override(base)
-	l.next.Partitions = cmp.Or(v.Partitions, Int(l.next.Partitions)).Int32()
+	l.next.Partitions = cmp.Or(v.Partitions, api.Int(l.next.Partitions)).Int32()
 
 	for name, value := range l.next.Config.Override(base).Limits() {
 		if v.Config[name] != "" && value != l.next.Retention.Limits()[name] {
@@ -162,7 +163,7 @@ func (c *Changes) compareTopic(l *logChange, v *Topic) ([]Difference, error) {
 
 	l.next.Log = l.stored.Log || !bool(v.Implicit)
 	if l.next.Log != l.stored.Log {
-		list = append(list, Difference{Field: "declared_as_topic", Cluster: "false", File: "true"})
+		list = append(list, api.DefinitionsDifference{Field: "declared_as_topic", Cluster: "false", File: "true"})
 	}
 	return append(list, differences(new(describeTopic(l.stored)), new(describeTopic(&l.next)), "config")...), nil
 }

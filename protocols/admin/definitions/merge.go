@@ -3,16 +3,12 @@ package definitions
 import (
 	"maps"
 	"slices"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// Merge describes what an import into one tenant does with a file of the whole broker.
-type Merge struct {
-	Tenants []string `json:"tenants"` // the file's tenants, whose objects all go into the one tenant
-	Users   int      `json:"users"`   // the file's users, which are left out
-}
-
 // Merge returns nil unless the file has objects of several tenants. Call it before the file is planned.
-func (f *File) Merge() *Merge {
+func (f *File) Merge() *api.Merge {
 	tenants := map[string]bool{}
 	for _, section := range objectSections {
 		if section == "vhosts" || slices.Contains(brokerSections, section) {
@@ -27,5 +23,5 @@ func (f *File) Merge() *Merge {
 	if len(tenants) < 2 {
 		return nil
 	}
-	return &Merge{Tenants: slices.Sorted(maps.Keys(tenants)), Users: len(f.Users)}
+	return &api.Merge{Tenants: slices.Sorted(maps.Keys(tenants)), Users: len(f.Users)}
 }

@@ -6,51 +6,48 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
-
-// KeptPermissions are the rules that an object has kept from its deleted owner. An exchange log, a route or a shovel
-// acts with them. For a binding, a queue's dead letters or a policy, they only serve as a restriction.
-type KeptPermissions []Rule
 
 // DescribeKept returns the KeptPermissions of an owner, or nil if the owner is not orphaned and so uses its user's
 // current permissions.
-func DescribeKept(owner kernel.Owner) KeptPermissions {
+func DescribeKept(owner kernel.Owner) api.KeptPermissions {
 	if !owner.Orphaned() {
 		return nil
 	}
 	return describeRules(access.KeptRules(owner))
 }
 
-func describeRules(rules []kernel.Rule) []Rule {
+func describeRules(rules []kernel.Rule) []api.RolePermission {
 	return DescribeRole(&kernel.Role{Rules: rules}).Permissions
 }
 
-func parseRules(rules []Rule) ([]kernel.Rule, error) {
-	role, err := (&Role{Name: "kept", Permissions: rules}).Parse()
+func parseRules(rules []api.RolePermission) ([]kernel.Rule, error) {
+	role, err := ParseRole((&api.RoleDefinition{Name: "kept", Permissions: rules}))
 	return role.Rules, err
 }
 
 // Ownership says whose rules limit a binding, a queue's dead letters or a policy. It is empty for the operator.
 // RabbitMQ ignores its fields.
 type Ownership struct {
-	User     string          `json:"user,omitempty"`
-	Orphaned Bool            `json:"orphaned,omitempty"` // the user was deleted
-	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
-	Grant    *Grant          `json:"grant,omitempty"`   // only for an external identity
-	ByRule   Bool            `json:"by_rule,omitempty"` // only an MQTT rule has allowed the object
+	User     string              `json:"user,omitempty"`
+	Orphaned api.Bool            `json:"orphaned,omitempty"` // the user was deleted
+	Kept     api.KeptPermissions `json:"kept_permissions,omitempty"`
+	Grant    *Grant              `json:"grant,omitempty"`   // only for an external identity
+	ByRule   api.Bool            `json:"by_rule,omitempty"` // only an MQTT rule has allowed the object
 }
 
 // Grant is what the authenticator of an external identity has verified; see kernel.Grant.
 type Grant struct {
-	Tenants     []string `json:"tenants"`
-	Roles       []string `json:"roles,omitempty"`
-	Permissions []Rule   `json:"permissions,omitempty"`
-	Delegated   bool     `json:"delegated,omitempty"`
+	Tenants     []string             `json:"tenants"`
+	Roles       []string             `json:"roles,omitempty"`
+	Permissions []api.RolePermission `json:"permissions,omitempty"`
+	Delegated   bool                 `json:"delegated,omitempty"`
 }
 
 // DescribeOwnership returns the Ownership of an object.
 func DescribeOwnership(dir *access.Directory, owner kernel.Owner, byRule bool) Ownership {
-	o := Ownership{User: owner.User(), Orphaned: Bool(owner.Orphaned()), Kept: DescribeKept(owner), ByRule: Bool(byRule)}
+	o := Ownership{User: owner.User(), Orphaned: api.Bool(owner.Orphaned()), Kept: DescribeKept(owner), ByRule: api.Bool(byRule)}
 	id := access.ParseSubject(owner.Subject(), "")
 	if g := id.Grant; g != nil && !owner.Orphaned() {
 		o.Grant = &Grant{Tenants: orEmpty(g.Tenants), Roles: g.Roles, Permissions: describeRules(g.Rules), Delegated: g.Delegated}

@@ -8,23 +8,23 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 // preview computes the catalog that the changes would leave, and adds what the single commands would say about it.
 // plan holds the valid creations and updates.
 func (c *Changes) preview(ctx context.Context, plan *Plan) {
-	if len(c.Changes) == 0 {
+	if len(c.list) == 0 {
 		return
 	}
 
 	draft := c.draft(plan)
 	planned := draft.Planned(c.b.Topology, c.b.Authenticators(), c.options.Stored)
-	for i := range c.Changes {
-		change := &c.Changes[i]
+	for i := range c.list {
+		change := &c.list[i]
 		if lines := c.omittedLines(change, planned); len(lines) > 0 && change.Impossible == "" {
 			change.Impossible = "an omitted field means its default, which would discard messages; add `" +
 				strings.Join(lines, "` and `") + "`, or give the default explicitly"
@@ -68,15 +68,15 @@ func (c *Changes) addReports(ctx context.Context, planned *match.Planned) {
 
 	searches := maxReportsCost / (requestCost + planned.Size())
 	isPartial := false
-	for i, change := range slices.Backward(c.Changes) { // policies before the rules, which can be many
-		if change.Action == Delete {
+	for i, change := range slices.Backward(c.list) { // policies before the rules, which can be many
+		if change.Action == api.ActionDelete {
 			continue
 		}
 
 		report := c.examine(ctx, change.want, planned)
 		isPartial = isPartial || report.Partial
 		for _, m := range report.Matches {
-			c.Changes[i].Matches = append(c.Changes[i].Matches, m.Text)
+			c.list[i].Matches = append(c.list[i].Matches, m.Text)
 		}
 		for _, warning := range report.Warnings {
 			c.file.report(false, change.id.problem(warning))
@@ -91,15 +91,15 @@ func (c *Changes) addReports(ctx context.Context, planned *match.Planned) {
 	}
 
 	if isPartial {
-		c.file.report(false, Problem{Kind: "plan", Name: "matches", Reason: "not everything was examined, so more may match"})
+		c.file.report(false, api.ImportProblem{Kind: "plan", Name: "matches", Reason: "not everything was examined, so more may match"})
 	}
 }
 
 // countLosses finds the stored messages that the changes would discard. Only a change with a risk can discard any.
 func (c *Changes) countLosses(ctx context.Context, draft *match.Draft) {
 	tenants := map[string]bool{}
-	for i := range c.Changes {
-		if change := &c.Changes[i]; change.Risk != "" && change.VHost != "" {
+	for i := range c.list {
+		if change := &c.list[i]; change.Risk != "" && change.VHost != "" {
 			tenants[change.VHost] = true
 		}
 	}
@@ -136,9 +136,9 @@ func (c *Changes) draft(p *Plan) *match.Draft {
 		}
 	}
 
-	for _, change := range c.Changes {
+	for _, change := range c.list {
 		switch o := change.have; {
-		case change.Action != Delete:
+		case change.Action != api.ActionDelete:
 		case o.kind == userKind:
 			d.Add(catalog.DropUser{Name: o.name})
 		case o.kind == roleKind:
@@ -178,24 +178,24 @@ func (p *Plan) Losses(ctx context.Context) []match.Loss {
 }
 
 // examine returns the matches and warnings of an object that is created or updated.
-func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned) (report match.Report) {
+func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned) (report api.MatchReport) {
 	switch v := o.value.(type) {
 	case *policyEntry:
 		return planned.Policy(ctx, v.VHost, bool(v.Operator), v.Name)
 	case *MQTTPermission, *UserACLs:
 		return planned.UserRules(ctx, o.vhost, o.user, o.kind == mqttRulesKind)
-	case *Role:
+	case *api.RoleDefinition:
 		return planned.Role(ctx, v.Name)
 	case *userEntry:
 		return planned.User(v.Name)
 	case *Revocation:
 		return planned.Revocation(ctx, v.Name)
-	case *Permission:
+	case *api.Permission:
 		report.Warnings = match.PatternWarnings(v.Configure, v.Write, v.Read)
-	case *TopicPermission:
+	case *api.TopicPermission:
 		report.Warnings = match.PatternWarnings(v.Write, v.Read)
 	case *bindingEntry:
-		if warning := broker.ExplainTopicKey(v.Key).Warning; v.Source == kernel.ExchangeTopic && warning != "" {
+		if warning := match.ExplainTopicKey(v.Key).Warning; v.Source == kernel.ExchangeTopic && warning != "" {
 			report.Warnings = []string{warning}
 		}
 	}
@@ -203,7 +203,7 @@ func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned
 }
 
 // omittedLines returns the lines that an object lacks, and without which its change would discard messages.
-func (c *Changes) omittedLines(change *Change, planned *match.Planned) (lines []string) {
+func (c *Changes) omittedLines(change *objectChange, planned *match.Planned) (lines []string) {
 	if l := c.logs[change.id]; l != nil && l.stored != nil {
 		return l.omittedLines(change.id.kind, planned)
 	}
@@ -213,7 +213,7 @@ func (c *Changes) omittedLines(change *Change, planned *match.Planned) (lines []
 
 	for _, d := range change.Differences {
 		name := strings.TrimPrefix(d.Field, "definition.")
-		isOmitted := change.want.omits(d.root()) || d.File == ""
+		isOmitted := change.want.omits(rootField(d)) || d.File == ""
 		if isOmitted && planned.Protects(change.VHost, change.id.kind == operatorPolicyKind, change.Name, name) {
 			lines = append(lines, name+": "+d.Cluster)
 		}
@@ -224,19 +224,19 @@ func (c *Changes) omittedLines(change *Change, planned *match.Planned) (lines []
 // protectAdministrator refuses the changes of a user and of its roles.
 func (c *Changes) protectAdministrator(name string) {
 	u, _ := c.b.User(name) // a deleted user has no roles
-	for i, change := range c.Changes {
+	for i, change := range c.list {
 		isRole := change.id.kind == roleKind && slices.Contains(u.Roles, change.Name)
 		if isRole || change.id == (objectID{kind: userKind, name: name}) {
-			c.Changes[i].Impossible = errLastAdministrator.Error()
+			c.list[i].Impossible = errLastAdministrator.Error()
 		}
 	}
 }
 
 // findStops lists the objects that will lack a right: those that stay as they are, and the planned ones.
 func (c *Changes) findStops(p *Plan, planned *match.Planned) {
-	changed := map[Problem]bool{}
-	for _, change := range c.Changes {
-		key := Problem{Kind: change.Kind, VHost: change.VHost, Name: change.Name}
+	changed := map[api.ImportProblem]bool{}
+	for _, change := range c.list {
+		key := api.ImportProblem{Kind: change.Kind, VHost: change.VHost, Name: change.Name}
 		if b, ok := cmp.Or(change.have, change.want).value.(*bindingEntry); ok {
 			key.Name = topology.BindingName(&kernel.Binding{Exchange: b.Source, Queue: b.Destination, Key: b.Key})
 		}
@@ -244,13 +244,13 @@ func (c *Changes) findStops(p *Plan, planned *match.Planned) {
 	}
 	add := func(kind, vhost, name string, refusal error) {
 		if refusal != nil {
-			c.Stops = appendBounded(c.Stops, Problem{kind, vhost, name, "will not work: " + refusal.Error()})
+			c.Stops = appendBounded(c.Stops, api.ImportProblem{kind, vhost, name, "will not work: " + refusal.Error()})
 		}
 	}
 
 	after := planned.Directory()
 	for _, stop := range append(c.b.Topology.Stops(after), c.b.Shovels.Stops(after)...) {
-		if key := (Problem{Kind: strings.ReplaceAll(stop.Kind, "_", " "), VHost: stop.Tenant, Name: stop.Name}); !changed[key] {
+		if key := (api.ImportProblem{Kind: strings.ReplaceAll(stop.Kind, "_", " "), VHost: stop.Tenant, Name: stop.Name}); !changed[key] {
 			key.Reason = stop.Effect
 			c.Stops = appendBounded(c.Stops, key)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -24,29 +25,6 @@ type Configured struct {
 	Admin        string
 	Users, Roles []string
 	TopicService TopicService
-}
-
-// Unlisted is an object that only the cluster has.
-type Unlisted struct {
-	Kind  string `json:"kind"`
-	VHost string `json:"vhost,omitempty"`
-	Name  string `json:"name"`
-	// Prune is the value of prune that would delete the object. It is empty if the object is spared.
-	Prune string `json:"prune,omitempty"`
-	// Spared says why pruning does not delete the object.
-	Spared string `json:"spared,omitempty"`
-	// Command deletes a spared object that counts as a difference. It is empty for all other objects.
-	Command string `json:"command,omitempty"`
-	// More counts further objects of the kind, which are left out of the list.
-	More int `json:"more,omitempty"`
-}
-
-// Object names the object, and says how many further ones it stands for.
-func (u *Unlisted) Object() string {
-	if u.More > 0 {
-		return fmt.Sprintf("%s (and %d more of its kind)", describeObject(u.Kind, u.VHost, u.Name), u.More)
-	}
-	return describeObject(u.Kind, u.VHost, u.Name)
 }
 
 // maxUnlisted limits the unlisted objects of one kind, apart from those that count as differences.
@@ -73,7 +51,7 @@ func (c *Changes) findUnlisted(f *File) {
 	p := newPruner(c)
 	last := map[*kind]int{} // the index in c.Unlisted
 	listed := map[*kind]int{}
-	list := func(id objectID, u Unlisted) {
+	list := func(id objectID, u api.UnlistedObject) {
 		if listed[id.kind] >= maxUnlisted && u.Command == "" {
 			c.Unlisted[last[id.kind]].More++
 			return
@@ -95,13 +73,13 @@ func (c *Changes) findUnlisted(f *File) {
 
 		switch spared, counts := p.whySpared(o); {
 		case spared != "" && counts && isPruned:
-			list(o.objectID, Unlisted{Spared: spared, Command: kernel.Command(o.vhost, []string{o.kind.name, "delete"}, o.name)})
+			list(o.objectID, api.UnlistedObject{Spared: spared, Command: kernel.Command(o.vhost, []string{o.kind.name, "delete"}, o.name)})
 		case spared != "":
-			list(o.objectID, Unlisted{Spared: spared})
+			list(o.objectID, api.UnlistedObject{Spared: spared})
 		case isPruned:
-			c.Changes = append(c.Changes, newChange(Delete, o))
+			c.list = append(c.list, newChange(api.ActionDelete, o))
 		default:
-			list(o.objectID, Unlisted{Prune: o.kind.prune})
+			list(o.objectID, api.UnlistedObject{Prune: o.kind.prune})
 		}
 	}
 
@@ -109,7 +87,7 @@ func (c *Changes) findUnlisted(f *File) {
 		for _, spec := range c.b.Shovels.List(tenant) {
 			isInNoExport := spec.Parameters == nil && spec.Result == nil
 			if isInNoExport && slices.Contains(c.options.Prune, shovelKind.prune) {
-				list(objectID{shovelKind, tenant, spec.Name}, Unlisted{Spared: whyNoDifference(spec)})
+				list(objectID{shovelKind, tenant, spec.Name}, api.UnlistedObject{Spared: whyNoDifference(spec)})
 			}
 		}
 	}
@@ -154,7 +132,7 @@ func newPruner(c *Changes) *pruner {
 	}
 	for _, o := range c.file.objects {
 		if o.user != "" {
-			p.needed[o.user] = describeObject(o.kind.name, o.vhost, o.name)
+			p.needed[o.user] = api.DescribeObject(o.kind.name, o.vhost, o.name)
 			p.rights[o.user] = append(p.rights[o.user], o.vhost)
 		}
 	}
@@ -220,7 +198,7 @@ func (p *pruner) whySpared(o *object) (reason string, counts bool) {
 		return "it can hold messages", false
 	case *userEntry:
 		return p.whyUserSpared(v)
-	case *Role:
+	case *api.RoleDefinition:
 		return p.whyRoleSpared(v.Name)
 	case *bindingEntry:
 		lists := func(k *kind) bool { return p.file.byID[objectID{k, o.vhost, v.Destination}] != nil }
@@ -231,7 +209,7 @@ func (p *pruner) whySpared(o *object) (reason string, counts bool) {
 		if !isListed {
 			return "its destination is not in the file", false
 		}
-	case *Route:
+	case *api.RouteDefinition:
 		return sparedForBacklog, true
 	case *parameterEntry:
 		if spec, ok := p.b.Shovels.Get(o.vhost, o.name); ok && whyNoDifference(spec) != "" {

@@ -4,12 +4,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // Quotas is an entry of the section "quotas". An import accepts any quota there. An export
 // lists those that RabbitMQ's sections have no place for.
 type Quotas struct {
-	QuotaScope
+	api.QuotaScope
 	Limits Limits `json:"limits"`
 }
 
@@ -34,7 +35,7 @@ func (p *Plan) replacesQueueLimit(vhost string) bool {
 }
 
 func (p *Plan) addQuotas(d *Quotas) error {
-	scope := d.Scope()
+	scope := ParseScope(d.QuotaScope)
 	if err := scope.Check(kernel.Quotas(d.Limits)); err != nil {
 		return err
 	}
@@ -52,19 +53,12 @@ func (p *Plan) addQuotas(d *Quotas) error {
 	return nil
 }
 
-// QuotaScope is the JSON form of quota.Scope.
-type QuotaScope struct {
-	VHost    string `json:"vhost,omitempty"`
-	User     string `json:"user,omitempty"`
-	EachUser Bool   `json:"each_user,omitempty"`
-}
-
 // DescribeScope returns the JSON form of a scope.
-func DescribeScope(s quota.Scope) QuotaScope {
-	return QuotaScope{VHost: s.Tenant, User: s.User, EachUser: Bool(s.EachUser)}
+func DescribeScope(s quota.Scope) api.QuotaScope {
+	return api.QuotaScope{VHost: s.Tenant, User: s.User, EachUser: api.Bool(s.EachUser)}
 }
 
-// Scope returns the scope that s describes.
-func (s QuotaScope) Scope() quota.Scope {
+// ParseScope returns the scope that s describes.
+func ParseScope(s api.QuotaScope) quota.Scope {
 	return quota.Scope{Tenant: s.VHost, User: s.User, EachUser: bool(s.EachUser)}
 }

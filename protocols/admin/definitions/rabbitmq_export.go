@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // This file has what differs between RabbitMQ's exports and a file that a person writes. The exports of rabbitmqctl
@@ -53,7 +55,7 @@ func (c *Changes) willHaveDestination(vhost, name string) bool {
 	return cmp.Or(c.file.byID[queue], c.file.byID[topic], c.cluster.byID[queue], c.cluster.byID[topic]) != nil
 }
 
-func (v *bindingEntry) skipWarning() Problem {
+func (v *bindingEntry) skipWarning() api.ImportProblem {
 	id := objectID{bindingKind, v.VHost, v.Source + " -> " + v.Destination}
 	return id.problem("it is skipped, because the file lacks its queue; RabbitMQ exports no exclusive queue")
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -30,7 +31,7 @@ var secretFields = []string{
 // compareObject turns the file's object into the intended one, and returns how that differs from the cluster's. What
 // the file omits has its default, except for secrets, owners, pauses, queue types and what the cluster chose itself.
 // comparePasswords and compareLog find the remaining differences.
-func (c *Changes) compareObject(have, want *object) (list []Difference) {
+func (c *Changes) compareObject(have, want *object) (list []api.DefinitionsDifference) {
 	skipped := secretFields
 	switch v := want.value.(type) {
 	case *Topic:
@@ -64,18 +65,18 @@ func (c *Changes) compareObject(have, want *object) (list []Difference) {
 		inherit(have, want, ownerFields...)
 	}
 	list = append(differences(have.value, want.value, skipped...), list...)
-	if want.kind.owned && !slices.ContainsFunc(list, Difference.IsOfOwner) {
+	if want.kind.owned && !slices.ContainsFunc(list, IsOfOwner) {
 		reset(want, ownerFields...) // a Plan then keeps the stored owner
 	}
 
 	if !c.options.KeepOmitted {
 		return list
 	}
-	return slices.DeleteFunc(list, func(d Difference) bool {
+	return slices.DeleteFunc(list, func(d api.DefinitionsDifference) bool {
 		if want.kind == quotasKind {
 			return d.File == ""
 		}
-		return want.omits(d.root())
+		return want.omits(rootField(d))
 	})
 }
 
@@ -136,11 +137,11 @@ func (c *Changes) willHaveRights(user, tenant string) bool {
 }
 
 // compareShovel compares the keys of a shovel's value. A key that differs only in its secret is shown without values.
-func (c *Changes) compareShovel(want *object, v *parameterEntry) (list []Difference) {
+func (c *Changes) compareShovel(want *object, v *parameterEntry) (list []api.DefinitionsDifference) {
 	stored, exists := c.b.Shovels.Get(v.VHost, v.Name)
 	spec, err := ParseShovel(v.VHost, v.Name, v.Value)
 	if err != nil || !exists { // its secrets are unknown, and a Plan reports the error
-		return []Difference{{Field: "value"}}
+		return []api.DefinitionsDifference{{Field: "value"}}
 	}
 
 	redacted, actual := shovelKeys(stored.Parameters), shovelKeys(ShovelWithSecrets(stored))
@@ -158,7 +159,7 @@ func (c *Changes) compareShovel(want *object, v *parameterEntry) (list []Differe
 		case standsFor(given[key], actual[key], redacted[key]):
 			wanted[key] = redacted[key]
 		case jsonText(wanted[key]) == jsonText(redacted[key]):
-			list = append(list, Difference{Field: "value." + key})
+			list = append(list, api.DefinitionsDifference{Field: "value." + key})
 		}
 	}
 
@@ -220,15 +221,15 @@ func standsFor(given, actual, redacted any) bool {
 func (c *Changes) comparePasswords(ctx context.Context) {
 	var checks errgroup.Group
 	checks.SetLimit(max(runtime.GOMAXPROCS(0)/2, 1))
-	for i := range c.Changes {
-		change := &c.Changes[i]
-		if change.id.kind != userKind || change.Action != Update || ctx.Err() != nil {
+	for i := range c.list {
+		change := &c.list[i]
+		if change.id.kind != userKind || change.Action != api.ActionUpdate || ctx.Err() != nil {
 			continue
 		}
 
 		checks.Go(func() error {
 			if c.changesPassword(change.want) {
-				change.Differences = append(change.Differences, Difference{Field: "password"})
+				change.Differences = append(change.Differences, api.DefinitionsDifference{Field: "password"})
 			} else {
 				reset(change.want, secretFields...)
 			}

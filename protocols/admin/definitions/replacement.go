@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -50,14 +51,14 @@ func newReplacement(c *Changes, after *access.Directory) *replacement {
 		r.droppedUsers[user] = true
 	}
 
-	for _, change := range c.Changes {
+	for _, change := range c.list {
 		if change.id.kind == roleKind {
 			r.changedRoles[change.Name] = true
 		} else if change.isOfAccess() {
 			r.changedUsers[change.holder()] = true
 		}
 	}
-	for _, change := range c.Changes {
+	for _, change := range c.list {
 		if change.id.kind.owned {
 			r.examine(&change)
 		}
@@ -69,8 +70,8 @@ func newReplacement(c *Changes, after *access.Directory) *replacement {
 // examineUnlisted lets new shovels and routes precede the commit if it may stop an unlisted one of their kind and tenant.
 func (r *replacement) examineUnlisted() {
 	hasNew := map[objectID]bool{} // by kind and tenant
-	for _, change := range r.Changes.Changes {
-		if change.Action == Create {
+	for _, change := range r.Changes.list {
+		if change.Action == api.ActionCreate {
 			hasNew[objectID{kind: change.id.kind, vhost: change.VHost}] = true
 		}
 	}
@@ -84,17 +85,17 @@ func (r *replacement) examineUnlisted() {
 }
 
 // examine finds out whether the change of an object that has an owner must precede the commit.
-func (r *replacement) examine(change *Change) {
+func (r *replacement) examine(change *objectChange) {
 	k, old := change.id.kind, change.have
 	for _, o := range []*object{old, change.want} {
-		if o != nil && change.Action != Delete && r.droppedUsers[o.text("user")] { // the commit orphans only what it finds
+		if o != nil && change.Action != api.ActionDelete && r.droppedUsers[o.text("user")] { // the commit orphans only what it finds
 			r.isNeeded = true
 		}
 	}
 
 	switch {
 	case old == nil || !r.affects(old.text("user")):
-	case change.Action == Update:
+	case change.Action == api.ActionUpdate:
 		r.isNeeded = r.isNeeded || k == routeKind || k == exchangeLogKind
 	case k != bindingKind || r.changesBinding(old):
 		r.isNeeded = true

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
@@ -43,7 +44,7 @@ var deletionRisks = map[*kind]string{
 
 // riskOf returns why a change needs a confirmation, or "". Whether a pattern allows less than another cannot be
 // decided in general, so a change has a risk when in doubt.
-func (c *Changes) riskOf(change *Change, planned *match.Planned) string {
+func (c *Changes) riskOf(change *objectChange, planned *match.Planned) string {
 	if l := c.logs[change.id]; l != nil && l.stored != nil {
 		if risk := l.risk(planned); risk != "" {
 			return risk
@@ -53,9 +54,9 @@ func (c *Changes) riskOf(change *Change, planned *match.Planned) string {
 	switch k := change.id.kind; {
 	case k == policyKind || k == operatorPolicyKind:
 		return riskOfPolicy(change, planned.Reach(change.VHost, k == operatorPolicyKind, change.Name))
-	case change.Action == Create:
+	case change.Action == api.ActionCreate:
 		return c.riskOfCreation(change.want, planned)
-	case change.Action == Delete:
+	case change.Action == api.ActionDelete:
 		return cmp.Or(deletionRisks[k], changesRights)
 	}
 
@@ -77,7 +78,7 @@ func (c *Changes) riskOfCreation(o *object, planned *match.Planned) string {
 	}
 
 	switch v := o.value.(type) {
-	case *Revocation, *TopicPermission:
+	case *Revocation, *api.TopicPermission:
 		return takesRights
 	case *MQTTPermission, *UserACLs:
 		if hasDenial(field(v, "rules").Interface()) {
@@ -107,15 +108,15 @@ func hasDenial(rules any) bool {
 	return slices.Contains(slices.Collect(maps.Values(elements(rules))), true)
 }
 
-func riskOfPolicy(change *Change, reach match.Reach) string {
+func riskOfPolicy(change *objectChange, reach match.Reach) string {
 	switch {
 	case len(reach.Tightened) > 0:
 		return "it can discard messages of " + listNames(reach.Tightened)
-	case len(reach.Names) == 0 && change.Action == Create:
+	case len(reach.Names) == 0 && change.Action == api.ActionCreate:
 		return ""
 	case len(reach.Names) == 0:
 		return "it changes the settings of later queues"
-	case change.Action != Create || reach.Overlaps || hasLimit(*valueOf[policyEntry](change.want).Definition, ""):
+	case change.Action != api.ActionCreate || reach.Overlaps || hasLimit(*valueOf[policyEntry](change.want).Definition, ""):
 		return "it can change the settings of " + listNames(reach.Names)
 	}
 	return ""
@@ -132,7 +133,7 @@ func listNames(names []string) string {
 	return clip(text)
 }
 
-func riskOfDifference(k *kind, d Difference) string {
+func riskOfDifference(k *kind, d api.DefinitionsDifference) string {
 	switch k {
 	case vhostKind, queueKind, topicKind:
 		return ""
@@ -147,7 +148,7 @@ func riskOfDifference(k *kind, d Difference) string {
 			return changesRights
 		case d.Field == "tags" || d.Field == "roles":
 			return "it gives a tag or a role, with all of its rights and denials"
-		case d.restricts:
+		case d.Restricts:
 			return takesRights
 		}
 		return ""
@@ -161,7 +162,7 @@ func riskOfDifference(k *kind, d Difference) string {
 	}
 
 	switch {
-	case d.IsOfOwner():
+	case IsOfOwner(d):
 		return "the object then acts with other rights"
 	case d.Field == "stopped" || d.Field == "retain" || slices.Contains(tuningKeys, strings.TrimPrefix(d.Field, "value.")):
 		return ""

@@ -5,57 +5,32 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// Role describes a kernel.Role in requests, listings and definitions.
-type Role struct {
-	Name        string `json:"name"`
-	Description string `json:"description"`
-	Tags        Tags   `json:"tags"`
-	Permissions []Rule `json:"permissions"`
-}
-
-// Rule describes a kernel.Rule.
-type Rule struct {
-	VHost     string      `json:"vhost"`
-	Configure string      `json:"configure"`
-	Write     string      `json:"write"`
-	Read      string      `json:"read"`
-	Topics    []TopicRule `json:"topics"`
-	MQTT      []MQTTRule  `json:"mqtt,omitempty"`
-	ACLs      []ACL       `json:"acls,omitempty"`
-}
-
-// UnmarshalJSON refuses unknown fields, because a misspelled "topics" would allow all routing keys.
-func (r *Rule) UnmarshalJSON(text []byte) error {
-	type plain Rule
-	return decodeStrictly(text, (*plain)(r))
-}
-
-// TopicRule describes a kernel.TopicRule.
-type TopicRule struct {
-	Exchange string `json:"exchange"`
-	Write    string `json:"write"`
-	Read     string `json:"read"`
-}
-
 // DescribeRole returns the JSON form of a role.
-func DescribeRole(r *kernel.Role) Role {
-	info := Role{Name: r.Name, Description: r.Description, Tags: orEmpty(r.Tags), Permissions: []Rule{}}
+func DescribeRole(r *kernel.Role) api.RoleDefinition {
+	info := api.RoleDefinition{Name: r.Name, Description: r.Description, Tags: orEmpty(r.Tags), Permissions: []api.RolePermission{}}
 	for _, rule := range r.Rules {
-		topics := []TopicRule{}
+		topics := []api.TopicRule{}
 		for _, t := range rule.Topics {
-			topics = append(topics, TopicRule(t))
+			topics = append(topics, api.TopicRule(t))
 		}
-		info.Permissions = append(info.Permissions, Rule{
-			rule.Tenant, rule.Configure, rule.Write, rule.Read, topics, DescribeMQTTRules(rule.MQTT), DescribeACLs(rule.ACLs),
+		info.Permissions = append(info.Permissions, api.RolePermission{
+			VHost:     rule.Tenant,
+			Configure: rule.Configure,
+			Write:     rule.Write,
+			Read:      rule.Read,
+			Topics:    topics,
+			MQTT:      DescribeMQTTRules(rule.MQTT),
+			ACLs:      DescribeACLs(rule.ACLs),
 		})
 	}
 	return info
 }
 
-// Parse returns the role that info describes, and the error of users.CheckRole.
-func (info *Role) Parse() (kernel.Role, error) {
+// ParseRole returns the role that info describes, and the error of users.CheckRole.
+func ParseRole(info *api.RoleDefinition) (kernel.Role, error) {
 	r := kernel.Role{Name: info.Name, Description: info.Description, Tags: info.Tags}
 	for _, p := range info.Permissions {
 		mqtt, err := parseMQTTRules(p.MQTT)
@@ -84,7 +59,7 @@ type Revocation struct {
 // addRoles plans the roles and revoked identities of a definitions file.
 func (p *Plan) addRoles(f *File) {
 	for i := range f.Roles {
-		r, err := f.Roles[i].Parse()
+		r, err := ParseRole(&f.Roles[i])
 		p.check("role", "", r.Name, err)
 		if err == nil {
 			p.roles = append(p.roles, r)

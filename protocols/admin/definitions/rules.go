@@ -1,55 +1,33 @@
 package definitions
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// MQTTRule describes a kernel.MQTTRule.
-type MQTTRule struct {
-	Effect string   `json:"effect"`
-	Access string   `json:"access"`
-	Filter string   `json:"filter,omitempty"`
-	Except []string `json:"except,omitempty"`
-	Others bool     `json:"others,omitempty"` // denies every topic that no MQTT rule allows; its access may be omitted
-}
-
-// UnmarshalJSON refuses unknown fields, so that no rule means something else than was written.
-func (r *MQTTRule) UnmarshalJSON(text []byte) error {
-	type plain MQTTRule
-	return decodeStrictly(text, (*plain)(r))
-}
-
-func decodeStrictly(text []byte, v any) error {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	return d.Decode(v)
-}
-
 // DescribeMQTTRule returns the JSON form of a rule.
-func DescribeMQTTRule(r *kernel.MQTTRule) MQTTRule {
+func DescribeMQTTRule(r *kernel.MQTTRule) api.MQTTRule {
 	effect, access := access.MQTTRuleWords(r)
-	return MQTTRule{Effect: effect, Access: access, Filter: r.Filter, Except: r.Except, Others: r.Others}
+	return api.MQTTRule{Effect: effect, Access: access, Filter: r.Filter, Except: r.Except, Others: r.Others}
 }
 
 // DescribeMQTTRules returns the JSON form of rules, which is never nil.
-func DescribeMQTTRules(rules []kernel.MQTTRule) []MQTTRule {
-	list := make([]MQTTRule, len(rules))
+func DescribeMQTTRules(rules []kernel.MQTTRule) []api.MQTTRule {
+	list := make([]api.MQTTRule, len(rules))
 	for i := range rules {
 		list[i] = DescribeMQTTRule(&rules[i])
 	}
 	return list
 }
 
-func (r *MQTTRule) parse() (kernel.MQTTRule, error) {
+func parseMQTTRule(r *api.MQTTRule) (kernel.MQTTRule, error) {
 	if !r.Others {
 		return access.NewMQTTRule(r.Effect, r.Access, r.Filter, r.Except...)
 	}
@@ -61,9 +39,9 @@ func (r *MQTTRule) parse() (kernel.MQTTRule, error) {
 	return kernel.DenyOtherTopics, nil
 }
 
-func parseMQTTRules(list []MQTTRule) (rules []kernel.MQTTRule, err error) {
+func parseMQTTRules(list []api.MQTTRule) (rules []kernel.MQTTRule, err error) {
 	for _, info := range list {
-		rule, err := info.parse()
+		rule, err := parseMQTTRule(&info)
 		if err != nil {
 			return nil, err
 		}
@@ -72,24 +50,9 @@ func parseMQTTRules(list []MQTTRule) (rules []kernel.MQTTRule, err error) {
 	return rules, access.CheckMQTTRules(rules)
 }
 
-// ACL describes a kernel.ACL.
-type ACL struct {
-	Effect   string `json:"effect"`
-	Access   string `json:"access"`
-	Resource string `json:"resource"`
-	Name     string `json:"name"` // may be omitted for the cluster
-	Prefix   bool   `json:"prefix,omitempty"`
-}
-
-// UnmarshalJSON refuses unknown fields, so that no rule means something else than was written.
-func (a *ACL) UnmarshalJSON(text []byte) error {
-	type plain ACL
-	return decodeStrictly(text, (*plain)(a))
-}
-
 // DescribeACL returns the JSON form of an ACL.
-func DescribeACL(acl kernel.ACL) ACL {
-	info := ACL{
+func DescribeACL(acl kernel.ACL) api.ACL {
+	info := api.ACL{
 		Effect:   "allow",
 		Access:   acl.Operation.String(),
 		Resource: acl.Resource.String(),
@@ -103,8 +66,8 @@ func DescribeACL(acl kernel.ACL) ACL {
 }
 
 // DescribeACLs returns the JSON form of ACLs, which is never nil.
-func DescribeACLs(acls kernel.ACLs) []ACL {
-	list := make([]ACL, 0, acls.Len())
+func DescribeACLs(acls kernel.ACLs) []api.ACL {
+	list := make([]api.ACL, 0, acls.Len())
 	for acl := range acls.All() {
 		list = append(list, DescribeACL(acl))
 	}
@@ -117,8 +80,8 @@ const (
 	configure = "configure" // as in RabbitMQ
 )
 
-// Operations returns the operations that an ACL names. An unknown operation is returned as zero.
-func (a *ACL) Operations() []kernel.Operation {
+// ACLOperations returns the operations that an ACL names. An unknown operation is returned as zero.
+func ACLOperations(a *api.ACL) []kernel.Operation {
 	resource := kernel.ParseResourceType(a.Resource)
 	switch {
 	case a.Access == readWrite:
@@ -131,7 +94,7 @@ func (a *ACL) Operations() []kernel.Operation {
 	return []kernel.Operation{kernel.ParseOperation(a.Access)}
 }
 
-func parseACLs(list []ACL) (kernel.ACLs, error) {
+func parseACLs(list []api.ACL) (kernel.ACLs, error) {
 	acls := make([]kernel.ACL, 0, len(list))
 	for _, info := range list {
 		acl := kernel.ACL{
@@ -147,7 +110,7 @@ func parseACLs(list []ACL) (kernel.ACLs, error) {
 			acl.Name = cmp.Or(acl.Name, kernel.ClusterName)
 		}
 
-		for _, acl.Operation = range info.Operations() {
+		for _, acl.Operation = range ACLOperations(&info) {
 			acls = append(acls, acl)
 		}
 	}
@@ -156,21 +119,13 @@ func parseACLs(list []ACL) (kernel.ACLs, error) {
 	return set, access.CheckACLs(set)
 }
 
-// RuleSet describes a kernel.RuleSet.
-type RuleSet struct {
-	User  string     `json:"user"`
-	VHost string     `json:"vhost"`
-	MQTT  []MQTTRule `json:"mqtt"`
-	ACLs  []ACL      `json:"acls"`
-}
-
 // DescribeRuleSet returns the JSON form of a user's rules.
-func DescribeRuleSet(set *kernel.RuleSet) RuleSet {
-	return RuleSet{User: set.User, VHost: set.Tenant, MQTT: DescribeMQTTRules(set.MQTT), ACLs: DescribeACLs(set.ACLs)}
+func DescribeRuleSet(set *kernel.RuleSet) api.RuleSet {
+	return api.RuleSet{User: set.User, VHost: set.Tenant, MQTT: DescribeMQTTRules(set.MQTT), ACLs: DescribeACLs(set.ACLs)}
 }
 
-// Parse returns the rules that info describes. Errors: CodeInvalid, CodeInvalidName.
-func (info *RuleSet) Parse() (kernel.RuleSet, error) {
+// ParseRuleSet returns the rules that info describes. Errors: CodeInvalid, CodeInvalidName.
+func ParseRuleSet(info *api.RuleSet) (kernel.RuleSet, error) {
 	mqtt, mqttErr := parseMQTTRules(info.MQTT)
 	acls, err := parseACLs(info.ACLs)
 	set := kernel.RuleSet{Tenant: info.VHost, User: info.User, MQTT: mqtt, ACLs: acls}
@@ -185,9 +140,9 @@ func RuleSetFields(set *kernel.RuleSet) fields {
 
 // MQTTPermission describes the MQTT rules of a kernel.RuleSet in definitions.
 type MQTTPermission struct {
-	User  string     `json:"user"`
-	VHost string     `json:"vhost"`
-	Rules []MQTTRule `json:"rules"`
+	User  string         `json:"user"`
+	VHost string         `json:"vhost"`
+	Rules []api.MQTTRule `json:"rules"`
 }
 
 // DescribeMQTTPermission returns the JSON form of a user's MQTT rules.
@@ -211,9 +166,9 @@ func replaceACLs(set kernel.RuleSet) users.RuleChange {
 
 // UserACLs describes the ACLs of a kernel.RuleSet in definitions.
 type UserACLs struct {
-	User  string `json:"user"`
-	VHost string `json:"vhost"`
-	Rules []ACL  `json:"rules"`
+	User  string    `json:"user"`
+	VHost string    `json:"vhost"`
+	Rules []api.ACL `json:"rules"`
 }
 
 // addMQTTPermissions plans the MQTT rules of users, who need not exist. Invalid ones are replaced by a denial of all

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // selection chooses what a start imports of its file. Tenants, queues, topics, exchanges and bindings are always
@@ -28,7 +29,7 @@ type selection struct {
 
 	users    map[string]userState // those that the file names
 	created  map[objectID]bool    // the tenants, exchanges and topics that the start creates; a queue counts as a topic
-	warnings []Problem
+	warnings []api.ImportProblem
 }
 
 // userState says what has become of a user that a file names.
@@ -95,7 +96,7 @@ func (s *selection) selects(isDue bool, vhost, user string) bool {
 }
 
 func (s *selection) warn(kind, name, reason string) {
-	s.warnings = appendBounded(s.warnings, Problem{Kind: kind, Name: clip(name), Reason: reason})
+	s.warnings = appendBounded(s.warnings, api.ImportProblem{Kind: kind, Name: clip(name), Reason: reason})
 }
 
 func (s *selection) findCreated(f *File) {
@@ -125,7 +126,7 @@ func (s *selection) reduceVHost(v *vhostEntry) {
 	isDue := func(part string, value any) bool {
 		return s.selects(s.differs("vhost", v.Name, part, value), v.Name, "")
 	}
-	settings := v.or(v.Metadata)
+	settings := or(&v.VHostSettings, v.Metadata)
 	if !isDue("description", settings.Description) {
 		settings.Description = ""
 	}
@@ -137,7 +138,7 @@ func (s *selection) reduceVHost(v *vhostEntry) {
 	}
 
 	v.VHostSettings = settings
-	v.Metadata = VHostSettings{}
+	v.Metadata = api.VHostSettings{}
 	v.Limits = dueLimits(v.Limits, isDue)
 }
 
@@ -159,7 +160,7 @@ func dueLimits(limits Limits, isDue func(name string, value any) bool) Limits {
 
 func (s *selection) reduceUsersAndRoles(f *File) {
 	deletedRoles := map[string]bool{}
-	f.Roles = keepEntries(f, "roles", f.Roles, func(v *Role, text []any) bool {
+	f.Roles = keepEntries(f, "roles", f.Roles, func(v *api.RoleDefinition, text []any) bool {
 		differs := s.differs(text...)
 		_, err := s.b.Role(v.Name)
 		deletedRoles[v.Name] = err != nil && !differs
@@ -270,10 +271,10 @@ func (s *selection) recordUsers(p *Plan) {
 }
 
 func (s *selection) reduceRights(f *File) {
-	f.Permissions = keepEntries(f, "permissions", f.Permissions, func(v *Permission, text []any) bool {
+	f.Permissions = keepEntries(f, "permissions", f.Permissions, func(v *api.Permission, text []any) bool {
 		return s.selects(s.differs(text...), v.VHost, v.User)
 	})
-	f.TopicPermissions = keepEntries(f, "topic_permissions", f.TopicPermissions, func(v *TopicPermission, text []any) bool {
+	f.TopicPermissions = keepEntries(f, "topic_permissions", f.TopicPermissions, func(v *api.TopicPermission, text []any) bool {
 		return s.selects(s.differs(text...), v.VHost, v.User)
 	})
 	f.MQTTPermissions = keepEntries(f, "mqtt_permissions", f.MQTTPermissions, func(v *MQTTPermission, text []any) bool {
@@ -312,14 +313,14 @@ func (s *selection) reducePoliciesAndParameters(f *File) {
 }
 
 func (s *selection) reduceTransfers(f *File) {
-	f.ExchangeLogs = keepEntries(f, "exchange_logs", f.ExchangeLogs, func(v *ExchangeLog, text []any) bool {
+	f.ExchangeLogs = keepEntries(f, "exchange_logs", f.ExchangeLogs, func(v *api.ExchangeLogDefinition, text []any) bool {
 		exchange := ExchangeName(v.Exchange)
 		topic := cmp.Or(v.Topic, topology.DefaultLogTopic(exchange))
 		isDue := s.differs(text...) || s.created[objectID{exchangeKind, v.VHost, exchange}] ||
 			s.created[objectID{topicKind, v.VHost, topic}]
 		return s.selects(isDue, v.VHost, actingUser(v.User, v.Orphaned, v.Kept))
 	})
-	f.Routes = keepEntries(f, "routes", f.Routes, func(v *Route, text []any) bool {
+	f.Routes = keepEntries(f, "routes", f.Routes, func(v *api.RouteDefinition, text []any) bool {
 		isDue := s.differs(text...) || s.created[objectID{topicKind, v.VHost, v.Topic}]
 		return s.selects(isDue, v.VHost, actingUser(v.User, v.Orphaned, v.Kept))
 	})
@@ -331,7 +332,7 @@ func (s *selection) reduceTransfers(f *File) {
 }
 
 // actingUser returns the user that an exchange log, a route or a shovel needs, or "" for an orphan.
-func actingUser(user string, orphaned Bool, kept KeptPermissions) string {
+func actingUser(user string, orphaned api.Bool, kept api.KeptPermissions) string {
 	if orphaned || len(kept) > 0 {
 		return ""
 	}

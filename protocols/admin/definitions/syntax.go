@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // CheckJSON returns CodeInvalid if the result of ToJSON is empty or is not valid. The error names the line.
@@ -64,7 +66,7 @@ func explainValue(path string, cause error) error {
 		path = strings.TrimSuffix(path+"."+below, ".")
 	}
 	wrong.Field = path
-	return errors.New(describeTypeError(wrong))
+	return errors.New(api.DescribeTypeError(wrong))
 }
 
 // describeEntry returns the fields that identify an entry, in parentheses, or "" if it has none.

@@ -7,28 +7,21 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// Route is a topic route in requests, responses and definitions files.
-type Route struct {
-	Name       string  `json:"name"`
-	VHost      string  `json:"vhost,omitempty"`
-	Topic      string  `json:"topic"`
-	Exchange   *string `json:"exchange,omitempty"` // absent for a route to MQTT
-	Template   string  `json:"template"`
-	QoS        *uint8  `json:"qos"` // 1 by default
-	Retain     bool    `json:"retain"`
-	DeadLetter string  `json:"dead_letter,omitempty"`
-	User       string  `json:"user"`
-	// Orphaned and Kept are read only from definitions files.
-	Orphaned Bool            `json:"orphaned,omitempty"`
-	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
-}
-
 // DescribeRoute returns the JSON form of a route, with vhost in place of its tenant.
-func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
-	route := Route{
-		r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.Owner.User(), Bool(r.Owner.Orphaned()), nil,
+func DescribeRoute(r *kernel.TopicRoute, vhost string) api.RouteDefinition {
+	route := api.RouteDefinition{
+		Name:       r.Name,
+		VHost:      vhost,
+		Topic:      r.Topic,
+		Template:   r.Template,
+		QoS:        &r.QoS,
+		Retain:     r.Retain,
+		DeadLetter: r.DeadLetter,
+		User:       r.Owner.User(),
+		Orphaned:   api.Bool(r.Owner.Orphaned()),
 	}
 	if r.ToExchange {
 		route.Exchange = &r.Exchange
@@ -36,8 +29,8 @@ func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
 	return route
 }
 
-// Parse returns the route that r describes. It does not validate it.
-func (r *Route) Parse() kernel.TopicRoute {
+// ParseRoute returns the route that r describes. It does not validate it.
+func ParseRoute(r *api.RouteDefinition) kernel.TopicRoute {
 	topicRoute := kernel.TopicRoute{
 		Tenant:     r.VHost,
 		Name:       r.Name,
@@ -61,8 +54,8 @@ func (r *Route) Parse() kernel.TopicRoute {
 }
 
 // addRoute plans a route of a definitions file.
-func (p *Plan) addRoute(route *Route) error {
-	r := route.Parse()
+func (p *Plan) addRoute(route *api.RouteDefinition) error {
+	r := ParseRoute(route)
 	var stored kernel.TopicRoute
 	count, exists := 0, false
 	if t, ok := p.b.View.Tenant(r.Tenant); ok {

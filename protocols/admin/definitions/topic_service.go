@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // TopicService describes a login service that decides about the MQTT topics that no rule names. It is not asked again
@@ -76,8 +77,8 @@ func (c *Changes) warnOfRemovedRules() {
 	for _, next := range c.plan.mqttPermissions {
 		compareRules(next.Tenant, next.User, next.MQTT)
 	}
-	for _, change := range c.Changes {
-		if change.Action == Delete && change.id.kind == mqttRulesKind {
+	for _, change := range c.list {
+		if change.Action == api.ActionDelete && change.id.kind == mqttRulesKind {
 			compareRules(change.VHost, change.Name, nil)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
@@ -72,7 +73,7 @@ type sourceID struct {
 // sourceOf returns the source of a route or a valid shovel, and false for any other object.
 func sourceOf(o *object) (sourceID, bool) {
 	switch v := o.value.(type) {
-	case *Route:
+	case *api.RouteDefinition:
 		return sourceID{routeKind, o.vhost, v.Topic}, true
 	case *parameterEntry:
 		if spec, err := ParseShovel(v.VHost, v.Name, v.Value); err == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // Planned examines the objects of a Draft, each in the state after all changes. A missing object has an empty report.
@@ -51,20 +52,20 @@ func (p *Planned) Size() (size int) {
 }
 
 // Policy is the function Policy for a planned policy.
-func (p *Planned) Policy(ctx context.Context, tenant string, operator bool, name string) Report {
+func (p *Planned) Policy(ctx context.Context, tenant string, operator bool, name string) api.MatchReport {
 	planned, ok := p.after.State().Policy(tenant, operator, name)
 	if !ok {
-		return Report{}
+		return api.MatchReport{}
 	}
 	t, _ := p.after.Tenant(tenant) // the policy has one
 	return comparePolicy(ctx, p.now, p.after.State(), t, *planned)
 }
 
 // UserRules is the function Rules for either the MQTT rules or the ACLs of a user.
-func (p *Planned) UserRules(ctx context.Context, tenant, user string, isMQTT bool) Report {
+func (p *Planned) UserRules(ctx context.Context, tenant, user string, isMQTT bool) api.MatchReport {
 	stored, ok := p.after.State().RuleSet(tenant, user)
 	if !ok {
-		return Report{}
+		return api.MatchReport{}
 	}
 	set := *stored
 	if isMQTT {
@@ -75,7 +76,7 @@ func (p *Planned) UserRules(ctx context.Context, tenant, user string, isMQTT boo
 	return p.rules(ctx, set, "")
 }
 
-func (p *Planned) rules(ctx context.Context, set kernel.RuleSet, role string) Report {
+func (p *Planned) rules(ctx context.Context, set kernel.RuleSet, role string) api.MatchReport {
 	return Rules(ctx, p.after, RuleQuery{
 		Rules:          set,
 		Role:           role,
@@ -87,7 +88,7 @@ func (p *Planned) rules(ctx context.Context, set kernel.RuleSet, role string) Re
 }
 
 // Role examines the tags, patterns and rules of a role.
-func (p *Planned) Role(ctx context.Context, name string) (report Report) {
+func (p *Planned) Role(ctx context.Context, name string) (report api.MatchReport) {
 	role, ok := p.after.State().Role(name)
 	if !ok {
 		return report
@@ -110,7 +111,7 @@ func (p *Planned) Role(ctx context.Context, name string) (report Report) {
 }
 
 // User warns of unknown tags, and of a hash that replaces the keys for SCRAM.
-func (p *Planned) User(name string) (report Report) {
+func (p *Planned) User(name string) (report api.MatchReport) {
 	u, ok := p.after.State().User(name)
 	if !ok {
 		return report
@@ -139,7 +140,7 @@ func tagWarnings(tags []string) (warnings []string) {
 }
 
 // Revocation is the function Revocation for a planned revocation.
-func (p *Planned) Revocation(ctx context.Context, user string) Report {
+func (p *Planned) Revocation(ctx context.Context, user string) api.MatchReport {
 	has := Activity{Partial: true}
 	if ctx.Err() == nil {
 		if found, err := p.stored.Activity(user); err == nil {

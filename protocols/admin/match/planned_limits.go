@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// The results in this file decide about confirmations and refusals. Unlike a Report, they are never partial.
+// The results in this file decide about confirmations and refusals. Unlike a MatchReport, they are never partial.
 
 // Reach describes the existing objects whose names the old or the planned pattern of a policy matches.
 type Reach struct {

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // policyChange compares the policies of a tenant before and after one is set.
@@ -25,22 +26,28 @@ type policyChange struct {
 
 // Policy returns what would change if a policy or an operator policy were set. Errors: CodeNotFound (tenant), and
 // those of policy.Check.
-func Policy(ctx context.Context, view *metacache.View, p kernel.Policy) (Report, error) {
+func Policy(ctx context.Context, view *metacache.View, p kernel.Policy) (api.MatchReport, error) {
 	p.Definition = slices.Clone(p.Definition)
 	policy.Sort(p.Definition)
 	if err := policy.Check(&p); err != nil {
-		return Report{}, err
+		return api.MatchReport{}, err
 	}
 
 	tenant, ok := view.Tenant(p.Tenant)
 	if !ok {
-		return Report{}, topology.NoTenant(p.Tenant)
+		return api.MatchReport{}, topology.NoTenant(p.Tenant)
 	}
 	return comparePolicy(ctx, view, view.State(), tenant, p), nil
 }
 
 // comparePolicy compares the policies of now with those that a tenant in state has once p is set there.
-func comparePolicy(ctx context.Context, now *metacache.View, state *catalog.State, tenant *metacache.Tenant, p kernel.Policy) Report {
+func comparePolicy(
+	ctx context.Context,
+	now *metacache.View,
+	state *catalog.State,
+	tenant *metacache.Tenant,
+	p kernel.Policy,
+) api.MatchReport {
 	versions := []*kernel.Policy{&p}
 	if old, ok := now.State().Policy(p.Tenant, p.Operator, p.Name); ok {
 		versions = append(versions, old)
@@ -185,18 +192,18 @@ var targetNames = map[kernel.PolicyTarget]string{
 	kernel.PolicyExchanges:     "exchange",
 }
 
-func (c *policyChange) describe(m *Match) string {
+func (c *policyChange) describe(m *api.Match) string {
 	subject := fmt.Sprintf("The policy '%s'", c.policy.Name)
 	switch m.Outcome {
 	case Takes:
-		return fmt.Sprintf("%s takes %s from the policy '%s', whose keys no longer apply there.", subject, m.objects(), m.Cause)
+		return fmt.Sprintf("%s takes %s from the policy '%s', whose keys no longer apply there.", subject, describeObjects(m), m.Cause)
 	case PassesOver:
 		return fmt.Sprintf("%s passes over %s, because its key '%s' does not suit that type. None of its keys applies there.",
-			subject, m.objects(), m.Cause)
+			subject, describeObjects(m), m.Cause)
 	case Outranked:
-		return fmt.Sprintf("%s also matches %s, where the policy '%s' has precedence.", subject, m.objects(), m.Cause)
+		return fmt.Sprintf("%s also matches %s, where the policy '%s' has precedence.", subject, describeObjects(m), m.Cause)
 	case Releases:
-		return fmt.Sprintf("%s no longer applies to %s.", subject, m.objects())
+		return fmt.Sprintf("%s no longer applies to %s.", subject, describeObjects(m))
 	}
-	return fmt.Sprintf("%s applies to %s.", subject, m.objects())
+	return fmt.Sprintf("%s applies to %s.", subject, describeObjects(m))
 }

@@ -13,34 +13,18 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
 	// maxNames is how many names a Match has.
 	maxNames = 5
-	// maxLines limits the matches of a Report, and also its warnings.
+	// maxLines limits the matches of a MatchReport, and also its warnings.
 	maxLines = 50
 	// MaxTime is for how long objects are examined.
 	MaxTime = 3 * time.Second
 )
-
-// Report says what a change matches.
-type Report struct {
-	Matches  []Match  `json:"matches"`
-	Warnings []string `json:"warnings"` // Sentences without a capital letter or a period.
-	// Partial means that not all objects were examined, or that lines were left out. Counts are then lower bounds.
-	Partial bool `json:"partial"`
-}
-
-// Match is the objects of one kind that a change affects in the same way.
-type Match struct {
-	Kind    string   `json:"kind"`    // Such as queue, exchange, topic, group or user.
-	Outcome string   `json:"outcome"` // For a policy gets, takes, passes_over, outranked or releases. Otherwise matches.
-	Cause   string   `json:"cause"`   // The other policy, the unsuitable key, or the rule.
-	Count   int      `json:"count"`
-	Names   []string `json:"names"` // The first five in alphabetical order.
-	Text    string   `json:"text"`  // All of the above in words.
-}
 
 // The outcomes, in the order of a report.
 const (
@@ -57,11 +41,11 @@ var outcomes = []string{Gets, Takes, PassesOver, Outranked, Releases, Matches}
 // class identifies a Match.
 type class struct{ kind, outcome, cause string }
 
-// builder collects a Report.
+// builder collects a MatchReport.
 type builder struct {
 	ctx      context.Context
 	deadline time.Time
-	matches  map[class]*Match
+	matches  map[class]*api.Match
 	warnings []string
 	partial  bool
 }
@@ -70,7 +54,7 @@ func newBuilder(ctx context.Context) *builder {
 	return &builder{
 		ctx:      ctx,
 		deadline: time.Now().Add(MaxTime),
-		matches:  map[class]*Match{},
+		matches:  map[class]*api.Match{},
 	}
 }
 
@@ -87,7 +71,7 @@ func (b *builder) hasTime() bool {
 func (b *builder) add(c class, name string) {
 	m := b.matches[c]
 	if m == nil {
-		m = &Match{Kind: c.kind, Outcome: c.outcome, Cause: c.cause}
+		m = &api.Match{Kind: c.kind, Outcome: c.outcome, Cause: c.cause}
 		b.matches[c] = m
 	}
 
@@ -103,26 +87,26 @@ func (b *builder) warn(format string, args ...any) {
 }
 
 // report returns the result. describe gives the text of a match.
-func (b *builder) report(describe func(*Match) string) Report {
-	matches := make([]Match, 0, len(b.matches))
+func (b *builder) report(describe func(*api.Match) string) api.MatchReport {
+	matches := make([]api.Match, 0, len(b.matches))
 	for _, m := range b.matches {
 		m.Text = describe(m)
 		matches = append(matches, *m)
 	}
 
-	slices.SortFunc(matches, func(x, y Match) int {
+	slices.SortFunc(matches, func(x, y api.Match) int {
 		byOutcome := cmp.Compare(slices.Index(outcomes, x.Outcome), slices.Index(outcomes, y.Outcome))
 		return cmp.Or(byOutcome, cmp.Compare(x.Cause, y.Cause), cmp.Compare(x.Kind, y.Kind))
 	})
-	return Report{
+	return api.MatchReport{
 		Matches:  matches[:min(len(matches), maxLines)],
 		Warnings: append([]string{}, b.warnings[:min(len(b.warnings), maxLines)]...),
 		Partial:  b.partial || max(len(matches), len(b.warnings)) > maxLines,
 	}
 }
 
-// objects returns text such as "7 queues (a, b, c, d, e and 2 more)".
-func (m *Match) objects() string {
+// describeObjects returns text such as "7 queues (a, b, c, d, e and 2 more)".
+func describeObjects(m *api.Match) string {
 	noun, names := m.Kind, strings.Join(m.Names, ", ")
 	if m.Count > 1 {
 		noun += "s"

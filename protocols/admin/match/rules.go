@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // RuleQuery asks what some rules of a user or a role match.
@@ -60,7 +61,7 @@ type mqttFilter struct {
 }
 
 // Rules returns the users to whom some valid rules apply, and the existing objects that their patterns match.
-func Rules(ctx context.Context, view *metacache.View, q RuleQuery) Report {
+func Rules(ctx context.Context, view *metacache.View, q RuleQuery) api.MatchReport {
 	c := &ruleChange{
 		builder:   newBuilder(ctx),
 		RuleQuery: q,
@@ -310,12 +311,12 @@ func (c *ruleChange) addWarnings() {
 	}
 }
 
-func describeRuleMatch(m *Match) string {
+func describeRuleMatch(m *api.Match) string {
 	switch {
 	case m.Kind == authenticatorKind:
-		return fmt.Sprintf("The rules can apply to identities of %s.", m.objects())
+		return fmt.Sprintf("The rules can apply to identities of %s.", describeObjects(m))
 	case m.Cause == "":
-		return fmt.Sprintf("The rules apply to %s.", m.objects())
+		return fmt.Sprintf("The rules apply to %s.", describeObjects(m))
 	}
-	return fmt.Sprintf("The rule %s matches %s.", m.Cause, m.objects())
+	return fmt.Sprintf("The rule %s matches %s.", m.Cause, describeObjects(m))
 }

@@ -59,7 +59,7 @@ func TestReportDoesNotGrowWithTheObjects(t *testing.T) {
 		b.add(class{"queue", Takes, fmt.Sprint(i % 1000)}, "q")
 	}
 
-	report := b.report((*Match).objects)
+	report := b.report(describeObjects)
 
 	if got, want := report.Matches[0].Text, "100000 queues (q000001, q000002, q000003, q000004, q000005 and 99995 more)"; got != want {
 		t.Errorf("the first match: got %q, want %q", got, want)
@@ -75,7 +75,7 @@ func TestCanceledRequestExaminesNothingMore(t *testing.T) {
 
 	cancel()
 
-	if b.hasTime() || !b.report((*Match).objects).Partial {
+	if b.hasTime() || !b.report(describeObjects).Partial {
 		t.Error("after the request's end: got time left or a complete report, want neither")
 	}
 }

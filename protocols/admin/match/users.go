@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // Authenticators has what each authenticator of external identities may grant, by its name.
@@ -119,7 +120,7 @@ type Activity struct {
 }
 
 // Revocation returns what the revocation of an external identity would concern.
-func Revocation(ctx context.Context, view *metacache.View, user string, authenticators Authenticators, has Activity) Report {
+func Revocation(ctx context.Context, view *metacache.View, user string, authenticators Authenticators, has Activity) api.MatchReport {
 	b := newBuilder(ctx)
 	b.partial = has.Partial
 	for _, name := range has.Connections {
@@ -138,5 +139,7 @@ func Revocation(ctx context.Context, view *metacache.View, user string, authenti
 		b.warn(
 			"%s has no connection, MQTT session or queue now, so check its spelling; only logins under exactly that name are refused", user)
 	}
-	return b.report(func(m *Match) string { return fmt.Sprintf("The revocation of %s matches %s.", user, m.objects()) })
+	return b.report(func(m *api.Match) string {
+		return fmt.Sprintf("The revocation of %s matches %s.", user, describeObjects(m))
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -290,8 +291,8 @@ func postBinding(toExchange bool) request.Handler[api.BindRequest, api.NoContent
 	}
 }
 
-func explainTopicKey(c *request.Caller, req *api.TopicKeyRequest) (*broker.KeyExplanation, error) {
-	return new(broker.ExplainTopicKey(req.Key)), nil
+func explainTopicKey(c *request.Caller, req *api.TopicKeyRequest) (*api.KeyExplanation, error) {
+	return new(match.ExplainTopicKey(req.Key)), nil
 }
 
 // binding returns the binding named in the path.

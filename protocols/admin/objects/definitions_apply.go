@@ -13,7 +13,7 @@ import (
 
 func diffDefinitions(c *request.HTTPCaller, req *api.CompareRequest) error {
 	return withChanges(c, &req.DiffRequest, req.KeepOmitted, func(changes *definitions.Changes) error {
-		return c.Respond(&changes.Comparison)
+		return c.Respond(&changes.DefinitionsComparison)
 	})
 }
 
@@ -33,7 +33,7 @@ func applyDefinitions(c *request.HTTPCaller, req *api.ApplyRequest) error {
 		if err := withoutTimeout(c, changes.Apply); err != nil {
 			return err
 		}
-		return c.Respond(&changes.Comparison)
+		return c.Respond(&changes.DefinitionsComparison)
 	})
 }
 

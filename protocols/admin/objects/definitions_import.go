@@ -102,7 +102,7 @@ func importDefinitions(c *request.HTTPCaller, req *api.ImportRequest) error {
 }
 
 func importFile(c *request.HTTPCaller, req *api.ImportRequest, f *definitions.File) error {
-	var merge *definitions.Merge
+	var merge *api.Merge
 	if req.VHost != "" {
 		merge = f.Merge()
 	}
@@ -135,7 +135,7 @@ func importFile(c *request.HTTPCaller, req *api.ImportRequest, f *definitions.Fi
 	if isRefused {
 		rest.WriteJSON(c.Writer, http.StatusBadRequest, api.Error{
 			Kind:     "bad_request",
-			Reason:   report.Refusal().Error(),
+			Reason:   definitions.ImportRefusal(&report).Error(),
 			Problems: report.Problems,
 		})
 		return nil
@@ -144,11 +144,11 @@ func importFile(c *request.HTTPCaller, req *api.ImportRequest, f *definitions.Fi
 	if err := withoutTimeout(c, p.Apply); err != nil {
 		return err
 	}
-	report.LogWarnings(c.Config.Log) // RabbitMQ's tools do not show the response
+	definitions.LogWarnings(&report, c.Config.Log) // RabbitMQ's tools do not show the response
 	if req.SkipUnsupported || len(report.Warnings) > 0 {
 		return c.Respond(&report)
 	}
-	return c.Respond((*definitions.Report)(nil))
+	return c.Respond((*api.ImportReport)(nil))
 }
 
 // uploadedFile returns the field "file" of a multipart form, which is how RabbitMQ's

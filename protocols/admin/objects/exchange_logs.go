@@ -25,8 +25,8 @@ func exchangeLog(s *request.Backend, vhost, exchange string) *api.ExchangeLog {
 	}
 
 	info := &api.ExchangeLog{
-		ExchangeLog: definitions.ExchangeLog{Exchange: l.Exchange, VHost: l.Tenant, Topic: l.Topic, User: l.Owner.User()},
-		State:       "running",
+		ExchangeLogDefinition: api.ExchangeLogDefinition{Exchange: l.Exchange, VHost: l.Tenant, Topic: l.Topic, User: l.Owner.User()},
+		State:                 "running",
 	}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions

@@ -90,7 +90,7 @@ func getExchange(c *request.Caller, req *api.ObjectPath) (*api.ExchangeDetails, 
 }
 
 func putExchange(c *request.Caller, req *api.PutExchangeRequest) (api.PutResult, error) {
-	x, err := req.Body.Exchange(definitions.ExchangeName(req.Name))
+	x, err := definitions.ParseExchange(&req.Body, definitions.ExchangeName(req.Name))
 	if err != nil {
 		return api.PutResult{}, err
 	}

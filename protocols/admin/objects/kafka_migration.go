@@ -41,11 +41,11 @@ func migrationRequest(c *request.Caller, vhost string, body api.MigrationFinish)
 	return req, c.RemoveDeadlines()
 }
 
-func getMigration(c *request.Caller, req *api.TenantPath) (*migration.Report, error) {
+func getMigration(c *request.Caller, req *api.TenantPath) (*api.MigrationReport, error) {
 	return c.Bridges.Migrations.Status(c.Ctx, req.VHost)
 }
 
-func startMigration(c *request.Caller, req *api.StartMigrationRequest) (*migration.Report, error) {
+func startMigration(c *request.Caller, req *api.StartMigrationRequest) (*api.MigrationReport, error) {
 	start, err := migrationRequest(c, req.VHost, api.MigrationFinish{MigrationSettings: req.Body})
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func startMigration(c *request.Caller, req *api.StartMigrationRequest) (*migrati
 	return c.Bridges.Migrations.Start(c.Ctx, start, req.Body.DryRun)
 }
 
-func finishMigration(c *request.Caller, req *api.FinishMigrationRequest) (*migration.Report, error) {
+func finishMigration(c *request.Caller, req *api.FinishMigrationRequest) (*api.MigrationReport, error) {
 	finish, err := migrationRequest(c, req.VHost, req.Body)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func finishMigration(c *request.Caller, req *api.FinishMigrationRequest) (*migra
 	return c.Bridges.Migrations.Finish(c.Ctx, finish, req.Body.Reading, req.Body.DryRun)
 }
 
-func abortMigration(c *request.Caller, req *api.AbortMigrationRequest) (*migration.Report, error) {
+func abortMigration(c *request.Caller, req *api.AbortMigrationRequest) (*api.MigrationReport, error) {
 	settings := api.MigrationSettings{MigrationScope: req.Body}
 	abort, err := migrationRequest(c, req.VHost, api.MigrationFinish{MigrationSettings: settings})
 	if err != nil {

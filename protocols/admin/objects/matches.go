@@ -9,16 +9,17 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
 
 // matchPolicy returns the handler that reports what a policy would match, without setting the policy. The report needs
 // no filtering: it names only queues, topics and exchanges of the path's tenant, and the caller can list all of those.
-func matchPolicy(operator bool) request.Handler[api.PutPolicyRequest, *match.Report] {
-	return func(c *request.Caller, req *api.PutPolicyRequest) (*match.Report, error) {
+func matchPolicy(operator bool) request.Handler[api.PutPolicyRequest, *api.MatchReport] {
+	return func(c *request.Caller, req *api.PutPolicyRequest) (*api.MatchReport, error) {
 		c.RefusalRecorded = true // this is only a preview, so its errors are not recorded as refusals
-		p, err := req.Body.Policy(req.VHost, operator, req.Name)
+		p, err := definitions.ParsePolicy(&req.Body, req.VHost, operator, req.Name)
 		if err != nil {
 			return nil, err
 		}

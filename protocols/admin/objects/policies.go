@@ -57,7 +57,7 @@ func policyAuthor(c *request.Caller, tenant string) kernel.Owner {
 
 func putPolicy(operator bool) request.Handler[api.PutPolicyRequest, api.PutResult] {
 	return func(c *request.Caller, req *api.PutPolicyRequest) (api.PutResult, error) {
-		p, err := req.Body.Policy(req.VHost, operator, req.Name)
+		p, err := definitions.ParsePolicy(&req.Body, req.VHost, operator, req.Name)
 		if err != nil {
 			return api.PutResult{}, err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -97,7 +98,7 @@ func getQueue(c *request.Caller, req *api.ObjectPath) (*api.QueueDetails, error)
 }
 
 func putQueue(c *request.Caller, req *api.PutQueueRequest) (api.PutResult, error) {
-	spec, err := req.Body.Spec(req.Name)
+	spec, err := definitions.ParseQueue(&req.Body, req.Name)
 	if err != nil {
 		return api.PutResult{}, err
 	}

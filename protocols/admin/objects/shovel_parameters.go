@@ -22,7 +22,7 @@ func definedShovels(s *request.Backend, vhosts ...string) (list []*shovel.Spec) 
 
 // readBack returns a shovel for the parameters API. As in RabbitMQ, an administrator also gets the passwords, so that a
 // tool can compare the shovel with the definition that the tool has written.
-func readBack(c *request.Caller, spec *shovel.Spec) definitions.ShovelParameter {
+func readBack(c *request.Caller, spec *shovel.Spec) api.ShovelParameter {
 	p := definitions.DescribeShovel(spec, spec.Tenant)
 	if c.HasRole(api.RoleAdministrator) {
 		p.Value = definitions.ShovelWithSecrets(spec)
@@ -30,18 +30,18 @@ func readBack(c *request.Caller, spec *shovel.Spec) definitions.ShovelParameter 
 	return p
 }
 
-func listShovelParameters(c *request.Caller, req *api.TenantPath) (*rest.Rows[definitions.ShovelParameter], error) {
+func listShovelParameters(c *request.Caller, req *api.TenantPath) (*rest.Rows[api.ShovelParameter], error) {
 	specs := definedShovels(c.Backend, c.SelectedVHosts(req.VHost)...)
 	name := func(spec **shovel.Spec) string { return (*spec).Name }
-	return rest.List(specs, name, func(spec **shovel.Spec) definitions.ShovelParameter { return readBack(c, *spec) }), nil
+	return rest.List(specs, name, func(spec **shovel.Spec) api.ShovelParameter { return readBack(c, *spec) }), nil
 }
 
 // listParameters lists the shovels, which are the only runtime parameters.
-func listParameters(c *request.Caller, _ *api.NoParameters) (*rest.Rows[definitions.ShovelParameter], error) {
+func listParameters(c *request.Caller, _ *api.NoParameters) (*rest.Rows[api.ShovelParameter], error) {
 	return listShovelParameters(c, &api.TenantPath{})
 }
 
-func getShovelParameter(c *request.Caller, req *api.GetShovelParameterRequest) (*definitions.ShovelParameter, error) {
+func getShovelParameter(c *request.Caller, req *api.GetShovelParameterRequest) (*api.ShovelParameter, error) {
 	spec, ok := c.Bridges.Shovels.Get(req.VHost, req.Name)
 	if !ok || spec.Parameters == nil {
 		return nil, rest.ErrNotFound

@@ -39,19 +39,19 @@ func describeShovels(c *request.Caller, specs []*shovel.Spec) []api.Shovel {
 			OutlivesUser:   spec.OutlivesUser(c.Broker.View.Directory()),
 			Filter:         spec.Filter,
 			Remote:         spec.Remote(),
-			SourceProtocol: from.Protocol,
+			SourceProtocol: string(from.Protocol),
 			SourceURI:      endpointURI(from),
 			SourceQueue:    from.Queue,
 			SourceExchange: from.Exchange,
 			SourceKey:      from.Key,
 			SourceTopic:    from.Topic,
-			TargetProtocol: to.Protocol,
+			TargetProtocol: string(to.Protocol),
 			TargetURI:      endpointURI(to),
 			TargetQueue:    to.Queue,
 			TargetExchange: to.Exchange,
 			TargetKey:      to.Key,
 			TargetTopic:    to.Topic,
-			State:          status.State,
+			State:          string(status.State),
 			Reason:         status.Reason,
 			TargetFull:     status.TargetFull,
 			LastError:      status.LastError,
@@ -222,7 +222,7 @@ func (p *metricsPage) addShovels(c *request.Caller, vhosts []string) {
 	})
 	for _, info := range describeShovels(c, specs) {
 		labels, blocked := labelSet("shovel", info.Name, "vhost", info.VHost), 0.0
-		if info.State == shovel.Blocked {
+		if info.State == string(shovel.Blocked) {
 			blocked = 1
 		}
 		p.add(metricShovelMoved, float64(info.Moved), labels)

@@ -17,7 +17,7 @@ import (
 // Topic routes are a Trivium extension. Users with the policymaker tag manage them, as they do RabbitMQ's shovels.
 
 func describeRoute(c *request.Caller, g *status.ShareGroup) api.Route {
-	info := api.Route{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: request.StateOf(g.Stats != nil)}
+	info := api.Route{RouteDefinition: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: request.StateOf(g.Stats != nil)}
 	info.OutlivesUser = c.Broker.View.Directory().Outlives(g.Spec.Route.Owner, g.Address.Tenant)
 	if g.Stats == nil {
 		return info
@@ -92,7 +92,7 @@ func putTopicRoute(c *request.Caller, req *api.PutRouteRequest) (api.PutResult, 
 	}
 
 	req.Body.User = user
-	r := req.Body.Parse()
+	r := definitions.ParseRoute(&req.Body.RouteDefinition)
 	c.Audit(definitions.RouteFields(&r))
 	var created bool
 	err = c.WithConn(r.Tenant, func(conn *broker.Conn) (err error) {

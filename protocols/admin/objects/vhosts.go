@@ -4,6 +4,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -116,7 +117,7 @@ func getVHost(c *request.Caller, req *api.TenantPath) (*api.VHost, error) {
 // putVHost creates or changes a virtual host. A local user who creates a virtual host gets full permissions in it.
 func putVHost(c *request.Caller, req *api.PutVHostRequest) (api.PutResult, error) {
 	name, ctx := req.VHost, c.Ctx
-	t, err := req.Body.Tenant(c.Topology, name)
+	t, err := definitions.ParseTenant(&req.Body, c.Topology, name)
 	if err != nil {
 		return api.PutResult{}, err
 	}

@@ -95,7 +95,7 @@ func limitVersion(state *catalog.State, at *objectAddress) rest.Version {
 func namedQuotaVersion(state *catalog.State, at *objectAddress) (v rest.Version) {
 	body := &at.request.(*api.PutQuotasRequest).Body
 	for name := range body.Limits {
-		v = storedQuotaVersion(state, body.Scope(), name)
+		v = storedQuotaVersion(state, definitions.ParseScope(body.QuotaScope), name)
 	}
 	return v
 }

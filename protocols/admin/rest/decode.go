@@ -85,7 +85,7 @@ func (q *Request) Decode(raw []byte, limit int64, v any) error {
 	}
 	_, namesUnknownFields := v.(*definitions.File)
 	if q.Operation.Lenient || known == nil || namesUnknownFields {
-		return definitions.Decode(raw, v)
+		return api.Decode(raw, v)
 	}
 
 	for _, name := range others {
@@ -93,7 +93,7 @@ func (q *Request) Decode(raw []byte, limit int64, v any) error {
 			return BadRequest(fmt.Sprintf("unknown field %.100q; %s", name, describeChoice(slices.Sorted(maps.Keys(known)))))
 		}
 	}
-	return definitions.DecodeStrictly(withoutFields(raw, others), v)
+	return api.DecodeStrictly(withoutFields(raw, others), v)
 }
 
 // isReadOnly reports whether a field that a PUT does not take is in the response of GET.

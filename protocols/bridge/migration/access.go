@@ -131,7 +131,7 @@ func (v *survey) readAccess(ctx context.Context, all bool) (*accessPlan, error) 
 // see.
 func (v *survey) unrelatedTopics() (names []string) {
 	takenOver := map[kernel.TopicID]bool{}
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		if t.topic != nil && t.topic.Log && !t.hasOwnRecords() {
 			takenOver[t.topic.ID] = true
 		}

@@ -11,15 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
-
-// Advice describes a difference from Kafka that clients may notice. It does not keep a migration from finishing,
-// because the migration cannot tell whether any client depends on the difference.
-type Advice struct {
-	Problem  string   `json:"problem"`
-	Commands []string `json:"commands,omitempty"` // run in this order, they remove the problem
-}
 
 // Defaults holds the settings of this node that Kafka's brokers have too.
 type Defaults struct {
@@ -35,7 +29,7 @@ type Defaults struct {
 const anonymousUser = "ANONYMOUS"
 
 func (v *survey) advise(problem string, commands ...string) {
-	v.Advice = append(v.Advice, Advice{problem, commands})
+	v.Advice = append(v.Advice, api.MigrationAdvice{Problem: problem, Commands: commands})
 }
 
 // command returns a command line for the tenant. words holds the subcommand and its flags.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // A migration may finish only if each group that Kafka has or had ends up with the same offsets on both sides, and
@@ -24,16 +25,9 @@ import (
 // the group.
 const shareDeliveryLimit = 5
 
-// GroupReading holds a digest of a group's offsets in Kafka, and a digest of its own offsets here. A digest is empty if
-// there are no such offsets.
-type GroupReading struct {
-	Kafka string `json:"kafka,omitempty"`
-	Here  string `json:"here,omitempty"`
-}
-
 // partitionKey names a partition of a topic that is being finished.
 type partitionKey struct {
-	topic *TopicReport
+	topic *comparedTopic
 	index int32
 }
 
@@ -71,7 +65,7 @@ func (set offsetSet) describe(p partitionKey) string {
 	return "no offset"
 }
 
-// summary returns the text of the set in a Side.
+// summary returns the text of the set in a MigrationSide.
 func (set offsetSet) summary() string {
 	if len(set) == 0 {
 		return "none"
@@ -96,7 +90,7 @@ type groupSides struct {
 
 // differences returns the first partition of each topic in which the sides would differ after a last copy.
 func (g *groupSides) differences() (list []partitionKey) {
-	hasOwn := map[*TopicReport]bool{}
+	hasOwn := map[*comparedTopic]bool{}
 	for p := range g.own {
 		hasOwn[p.topic] = true
 	}
@@ -115,7 +109,7 @@ func (g *groupSides) differences() (list []partitionKey) {
 }
 
 // compareGroups adds the obstacles that the offsets of groups cause. earlier may be nil.
-func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
+func (v *verdict) compareGroups(ctx context.Context, earlier *api.MigrationReading) {
 	if err := v.readGroups(ctx); err != nil {
 		v.objectf("failed to read the offsets of the groups here: %v", err)
 		return
@@ -124,7 +118,7 @@ func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
 	v.noteUnknownGroups("--keep-offsets", v.req.KeepOffsets)
 	v.noteUnknownGroups("--take-offsets", v.req.TakeOffsets)
 	for _, g := range v.sides {
-		now := GroupReading{Kafka: g.kafka.digest(), Here: g.own.digest()}
+		now := api.MigrationGroupReading{Kafka: g.kafka.digest(), Here: g.own.digest()}
 		v.Reading.Groups[g.name] = now
 		v.Sides = append(v.Sides, g.describeSides())
 
@@ -183,12 +177,12 @@ func (v *verdict) checkOwnOffsets(g *groupSides, moved bool) {
 	}
 }
 
-func (g *groupSides) describeSides() Side {
+func (g *groupSides) describeSides() api.MigrationSide {
 	kind := "group"
 	if g.share {
 		kind = "share group"
 	}
-	return Side{Name: fmt.Sprintf("%s '%s'", kind, g.name), Kafka: g.kafka.summary(), Here: g.here.summary()}
+	return api.MigrationSide{Name: fmt.Sprintf("%s '%s'", kind, g.name), Kafka: g.kafka.summary(), Here: g.here.summary()}
 }
 
 // readGroups sets sides to the groups that Kafka has or had, and that have offsets in the topics on either side.
@@ -196,7 +190,7 @@ func (v *verdict) readGroups(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	byName, byID := map[string]*TopicReport{}, map[kernel.TopicID]*TopicReport{}
+	byName, byID := map[string]*comparedTopic{}, map[kernel.TopicID]*comparedTopic{}
 	for _, t := range v.copying() {
 		byName[t.Name], byID[t.topic.ID] = t, t
 	}
@@ -252,7 +246,7 @@ func (v *verdict) newSides(name string, share bool) *groupSides {
 }
 
 // add records the offsets that a consumer group has here in the given topics, and whether it has members.
-func (g *groupSides) add(stored *StoredGroup, topics map[kernel.TopicID]*TopicReport) {
+func (g *groupSides) add(stored *StoredGroup, topics map[kernel.TopicID]*comparedTopic) {
 	g.hasMembers = stored.Members > 0
 	for _, o := range stored.Offsets {
 		p := partitionKey{topics[o.Topic], o.Index}
@@ -267,8 +261,8 @@ func (g *groupSides) add(stored *StoredGroup, topics map[kernel.TopicID]*TopicRe
 }
 
 // byTopic returns the offsets of a set by topic and partition.
-func (set offsetSet) byTopic() map[*TopicReport]map[int32]int64 {
-	topics := map[*TopicReport]map[int32]int64{}
+func (set offsetSet) byTopic() map[*comparedTopic]map[int32]int64 {
+	topics := map[*comparedTopic]map[int32]int64{}
 	for p, offset := range set {
 		if topics[p.topic] == nil {
 			topics[p.topic] = map[int32]int64{}
@@ -365,7 +359,7 @@ func (v *verdict) storeShareOffsets() error {
 
 // describeResult makes the rows of the groups show what they have after the last copy.
 func (v *verdict) describeResult() {
-	v.Sides = v.Sides[:len(v.Topics)]
+	v.Sides = v.Sides[:len(v.topics)]
 	for _, g := range v.sides {
 		if g.take {
 			clear(g.here)

@@ -23,15 +23,15 @@ const (
 )
 
 // unobstructed returns the topics that are being copied and have no obstacle so far.
-func (v *survey) unobstructed() []*TopicReport {
-	return slices.DeleteFunc(v.copying(), func(t *TopicReport) bool { return len(t.Obstacles) > 0 })
+func (v *survey) unobstructed() []*comparedTopic {
+	return slices.DeleteFunc(v.copying(), func(t *comparedTopic) bool { return len(t.Obstacles) > 0 })
 }
 
 // compareStarts adds an obstacle for each partition that starts at another offset than its source. A running
 // copy would follow a later start within seconds, so the partition is asked to do that now.
 func (v *survey) compareStarts(ctx context.Context) {
 	type partition struct {
-		topic *TopicReport
+		topic *comparedTopic
 		index int
 	}
 
@@ -64,7 +64,7 @@ func (v *survey) compareStarts(ctx context.Context) {
 
 // followStart asks a partition to move its start offset to that of its source. It repeats the request, and updates
 // t.positions, until the partition has done so or ctx ends.
-func (v *survey) followStart(ctx context.Context, t *TopicReport, index int) {
+func (v *survey) followStart(ctx context.Context, t *comparedTopic, index int) {
 	id, start := datagroup.Partition{Topic: t.topic.ID, Index: int32(index)}, t.source.Partitions[index].Start
 	for pause := time.Duration(0); t.positions[index].Start < start && wakeup.Sleep(ctx, pause); pause = startPoll {
 		if at, err := v.s.write(ctx, id, &datagrouppb.CopyRequest{Start: start}); err == nil {
@@ -102,7 +102,7 @@ func (v *survey) compareKeys(ctx context.Context) (hasRead bool) {
 // staleKeys finds the keys of a partition that Kafka has deleted and the copy still has. A key is stale if its latest
 // record here is not a tombstone and is missing in Kafka. The result maps the hash of each such key to the offset of
 // that record. The memory used grows with the number of keys whose records only Kafka has compacted.
-func (v *survey) staleKeys(ctx context.Context, t *TopicReport, index int) (map[uint64]int64, error) {
+func (v *survey) staleKeys(ctx context.Context, t *comparedTopic, index int) (map[uint64]int64, error) {
 	at := t.positions[index]
 	source := offsetReader{
 		kafka: v.kafka,
@@ -135,7 +135,7 @@ func (v *survey) staleKeys(ctx context.Context, t *TopicReport, index int) (map[
 }
 
 // mayBeCompacted reports whether a topic is compacted in Kafka now, or was when its settings were last copied.
-func (t *TopicReport) mayBeCompacted() bool {
+func (t *comparedTopic) mayBeCompacted() bool {
 	return t.topic.Config.Compacts() || kernel.TopicConfig(t.source.Settings).Compacts()
 }
 

@@ -10,23 +10,18 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
-
-// Reading is what the two sides had at one time. Finish compares two readings to see whether anything moves.
-type Reading struct {
-	Ends   map[string][]int64      `json:"ends"` // in Kafka, by topic and partition
-	Groups map[string]GroupReading `json:"groups"`
-}
 
 // Finish compares the two sides, and lists the obstacles. If there are none, it copies the settings, the ACLs
 // and the groups' offsets a last time, and opens the topics for writers. It opens all or none.
 //
-// earlier is the Report.Reading of an earlier call for the same topics. Whatever has moved since is an
+// earlier is the Reading of an earlier call for the same topics. Whatever has moved since is an
 // obstacle, so the caller decides for how long both sides must have been quiet. With nil or with dryRun,
 // Finish opens nothing. With earlier or with dryRun it reads the compacted topics in full, which has no time
 // limit. An aborted topic is left out unless the request names it. Errors: those of Status.
-func (s *Service) Finish(ctx context.Context, req *Request, earlier *Reading, dryRun bool) (*Report, error) {
+func (s *Service) Finish(ctx context.Context, req *Request, earlier *api.MigrationReading, dryRun bool) (*api.MigrationReport, error) {
 	for _, name := range req.KeepOffsets {
 		if slices.Contains(req.TakeOffsets, name) {
 			return nil, kernel.NewError(kernel.CodeInvalid,
@@ -43,7 +38,7 @@ func (s *Service) Finish(ctx context.Context, req *Request, earlier *Reading, dr
 	opens := earlier != nil && !dryRun
 	hasRead := v.isClear() && (opens || dryRun) && v.compareKeys(ctx)
 	if !opens || !v.isClear() {
-		return &v.Report, nil
+		return v.report(), nil
 	}
 
 	if hasRead { // either side may have moved meanwhile
@@ -55,7 +50,7 @@ func (s *Service) Finish(ctx context.Context, req *Request, earlier *Reading, dr
 	if v.isClear() {
 		err = v.open(ctx)
 	}
-	return &v.Report, err
+	return v.report(), err
 }
 
 // verdict is a survey that has also looked for the obstacles to finishing. Finish opens the topics only if the verdict
@@ -69,25 +64,25 @@ type verdict struct {
 }
 
 // newVerdict compares the two sides once. earlier may be nil. The caller must close the client of Kafka.
-func (s *Service) newVerdict(ctx context.Context, req *Request, earlier *Reading) (*verdict, error) {
+func (s *Service) newVerdict(ctx context.Context, req *Request, earlier *api.MigrationReading) (*verdict, error) {
 	compared, err := s.newSurvey(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 
 	v := &verdict{survey: compared, req: req}
-	v.Reading = &Reading{Ends: map[string][]int64{}, Groups: map[string]GroupReading{}}
+	v.Reading = &api.MigrationReading{Ends: map[string][]int64{}, Groups: map[string]api.MigrationGroupReading{}}
 	if len(req.Topics) == 0 {
-		v.Topics = slices.DeleteFunc(v.Topics, func(t *TopicReport) bool { return t.State == Aborted })
+		v.topics = slices.DeleteFunc(v.topics, func(t *comparedTopic) bool { return t.State == api.MigrationAborted })
 	}
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		v.Reading.Ends[t.Name] = t.Ends
 		t.findObstacles(earlier)
 	}
 
 	v.checkShovel(ctx)
 	v.compareStarts(ctx)
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		v.Sides = append(v.Sides, t.describeSides())
 	}
 	if len(v.copying()) > 0 {
@@ -100,7 +95,7 @@ func (s *Service) newVerdict(ctx context.Context, req *Request, earlier *Reading
 
 // isClear reports whether there is no obstacle.
 func (v *verdict) isClear() bool {
-	return len(v.Obstacles) == 0 && !slices.ContainsFunc(v.Topics, func(t *TopicReport) bool { return len(t.Obstacles) > 0 })
+	return len(v.Obstacles) == 0 && !slices.ContainsFunc(v.topics, func(t *comparedTopic) bool { return len(t.Obstacles) > 0 })
 }
 
 // objectf adds an obstacle that belongs to no topic.
@@ -117,8 +112,8 @@ func (v *survey) checkShovel(ctx context.Context) {
 	}
 
 	for _, other := range v.s.migrated(v.spec.Tenant) {
-		isSelected := func(t *TopicReport) bool { return t.topic != nil && t.topic.ID == other.ID }
-		if strings.HasPrefix(v.Blocked, topicPart(other.Name)) && !slices.ContainsFunc(v.Topics, isSelected) {
+		isSelected := func(t *comparedTopic) bool { return t.topic != nil && t.topic.ID == other.ID }
+		if strings.HasPrefix(v.Blocked, topicPart(other.Name)) && !slices.ContainsFunc(v.topics, isSelected) {
 			v.Blocked = ""
 			return
 		}
@@ -127,8 +122,8 @@ func (v *survey) checkShovel(ctx context.Context) {
 }
 
 // describeSides returns the row of a topic.
-func (t *TopicReport) describeSides() Side {
-	side := Side{Name: fmt.Sprintf("topic '%s'", t.Name), Kafka: "unknown", Here: "none"}
+func (t *comparedTopic) describeSides() api.MigrationSide {
+	side := api.MigrationSide{Name: fmt.Sprintf("topic '%s'", t.Name), Kafka: "unknown", Here: "none"}
 	describe := func(offsets int64, partitions int) string {
 		return fmt.Sprintf("%d offsets in %d partitions", offsets, partitions)
 	}
@@ -150,25 +145,25 @@ func (t *TopicReport) describeSides() Side {
 }
 
 // objectf adds an obstacle.
-func (t *TopicReport) objectf(format string, args ...any) {
+func (t *comparedTopic) objectf(format string, args ...any) {
 	t.Obstacles = append(t.Obstacles, fmt.Sprintf(format, args...))
 }
 
 // findObstacles compares the partitions of a topic. earlier may be nil.
-func (t *TopicReport) findObstacles(earlier *Reading) {
+func (t *comparedTopic) findObstacles(earlier *api.MigrationReading) {
 	switch {
-	case t.State == NotStarted || t.State == Aborted:
+	case t.State == api.MigrationNotStarted || t.State == api.MigrationAborted:
 		t.objectf("it is not being migrated")
 		return
-	case t.State == Finished && t.source == nil:
+	case t.State == api.MigrationFinished && t.source == nil:
 		return
 	case t.Reason != "":
 		t.objectf("%s", t.Reason)
 		return
-	case t.State == Finished && t.Left > 0:
+	case t.State == api.MigrationFinished && t.Left > 0:
 		t.objectf("%d offsets were written in Kafka after its migration had finished, and are not copied", t.Left)
 		return
-	case t.State == Finished:
+	case t.State == api.MigrationFinished:
 		return
 	case t.hasOwnRecords():
 		t.objectf(reasonOwnRecords)
@@ -264,8 +259,8 @@ func (g *Group) topics() map[string]bool {
 }
 
 // copying returns the selected topics that are being copied.
-func (v *survey) copying() []*TopicReport {
-	return slices.DeleteFunc(slices.Clone(v.Topics), func(t *TopicReport) bool { return t.State != Copying })
+func (v *survey) copying() []*comparedTopic {
+	return slices.DeleteFunc(slices.Clone(v.topics), func(t *comparedTopic) bool { return t.State != api.MigrationCopying })
 }
 
 // open ends the migration of topics that have no obstacle.
@@ -277,8 +272,8 @@ func (v *verdict) open(ctx context.Context) error {
 	}
 
 	v.describeSettings(ctx)
-	forEach(topics, func(t *TopicReport) { v.begin(ctx, t, false) })
-	if i := slices.IndexFunc(topics, func(t *TopicReport) bool { return t.Reason != "" }); i >= 0 {
+	forEach(topics, func(t *comparedTopic) { v.begin(ctx, t, false) })
+	if i := slices.IndexFunc(topics, func(t *comparedTopic) bool { return t.Reason != "" }); i >= 0 {
 		topics[i].objectf("failed to copy its settings: %s", topics[i].Reason)
 		return nil
 	}
@@ -295,7 +290,7 @@ func (v *verdict) open(ctx context.Context) error {
 		return err
 	}
 	for _, t := range topics {
-		t.State = Finished
+		t.State = api.MigrationFinished
 	}
 	v.describeResult()
 
@@ -306,24 +301,24 @@ func (v *verdict) open(ctx context.Context) error {
 // Abort stops the copies of topics and opens them for writers. It deletes nothing, and does not need Kafka.
 // The report has only the names and states. Errors: CodeAccessRefused, and CodePrecondition if a named topic
 // is not being migrated.
-func (s *Service) Abort(ctx context.Context, req *Request) (*Report, error) {
+func (s *Service) Abort(ctx context.Context, req *Request) (*api.MigrationReport, error) {
 	client, err := s.cfg.Shovels.Client(&shovel.Spec{Tenant: req.Tenant, Owner: kernel.NewOwner(req.User)})
 	if err != nil {
 		return nil, err
 	}
 
 	var ids []kernel.TopicID
-	report := &Report{Topics: []*TopicReport{}}
+	report := &api.MigrationReport{Topics: []*api.MigrationTopicReport{}}
 	for _, t := range s.migrated(req.Tenant) {
 		name, _ := kafkaname.FromTopic(t.Name)
 		named := slices.Contains(req.Topics, name) && t.Migration.State != kernel.MigrationFinished
 		if named || (len(req.Topics) == 0 && t.Migrating()) {
 			ids = append(ids, t.ID)
-			report.Topics = append(report.Topics, &TopicReport{Name: name, State: Aborted, Ends: []int64{}})
+			report.Topics = append(report.Topics, &api.MigrationTopicReport{Name: name, State: api.MigrationAborted, Ends: []int64{}})
 		}
 	}
 	for _, name := range req.Topics {
-		if !slices.ContainsFunc(report.Topics, func(t *TopicReport) bool { return t.Name == name }) {
+		if !slices.ContainsFunc(report.Topics, func(t *api.MigrationTopicReport) bool { return t.Name == name }) {
 			return nil, kernel.NewError(kernel.CodePrecondition, "topic '%s' is not being migrated", name)
 		}
 	}

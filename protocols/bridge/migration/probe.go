@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // probeBytes is how much of each partition a dry run asks for.
@@ -18,9 +19,9 @@ func (v *survey) probe(ctx context.Context) {
 	defer cancel()
 
 	var reads []*Read
-	topics := map[*SourceTopic]*TopicReport{}
-	for _, t := range v.Topics {
-		if t.Reason != "" || t.State == Finished || t.hasOwnRecords() {
+	topics := map[*SourceTopic]*comparedTopic{}
+	for _, t := range v.topics {
+		if t.Reason != "" || t.State == api.MigrationFinished || t.hasOwnRecords() {
 			continue
 		}
 
@@ -82,14 +83,14 @@ func (v *survey) checkTopicQuota() {
 	}
 
 	count := int64(v.client.Tenant().Table().Queues())
-	for _, t := range v.Topics {
-		if t.topic != nil || t.State == Refused {
+	for _, t := range v.topics {
+		if t.topic != nil || t.State == api.MigrationRefused {
 			continue
 		}
 
 		count++
 		if count > limit {
-			t.State = Refused
+			t.State = api.MigrationRefused
 			t.Reason = fmt.Sprintf("the tenant would have %d queues and topics, and its quota %s is %d",
 				count, kernel.QuotaQueues, limit)
 		}

@@ -14,14 +14,15 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
 // Start begins or resumes the copies of topics, gives them the current settings of their sources, and
 // imports the ACLs. Finished and failed topics stay as they are. With dryRun it only reports what it would
-// do, after it has read the next batch of each partition. A topic that cannot be copied is Refused, and does not
+// do, after it has read the next batch of each partition. A topic that cannot be copied is refused, and does not
 // stop the others. Errors: those of Status and of shovel.Service.PutMigration.
-func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report, error) {
+func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*api.MigrationReport, error) {
 	if err := users.CheckRunsAs("migration", req.User); err != nil {
 		return nil, err
 	}
@@ -45,9 +46,9 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	v.adviseOnBrokers(ctx)
 	if dryRun {
 		v.probe(ctx)
-		forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, true) })
+		forEach(v.topics, func(t *comparedTopic) { v.begin(ctx, t, true) })
 		v.checkTopicQuota()
-		return &v.Report, nil
+		return v.report(), nil
 	}
 
 	// The ACLs are imported first, so that their denials are in force before the first record arrives.
@@ -61,7 +62,7 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	if err := s.cfg.Shovels.PutMigration(ctx, v.spec); err != nil {
 		return nil, err
 	}
-	forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, false) })
+	forEach(v.topics, func(t *comparedTopic) { v.begin(ctx, t, false) })
 
 	var putErr error
 	if _, ok := s.cfg.Shovels.Get(req.Tenant, shovel.MigrationName); !ok {
@@ -69,7 +70,7 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	}
 
 	// EndMigration deletes the shovel only if no topic is being migrated, as when all were refused.
-	return &v.Report, errors.Join(putErr, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
+	return v.report(), errors.Join(putErr, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
 }
 
 // readSettings reads the settings of the topics.
@@ -101,10 +102,10 @@ func (v *survey) topicSpec(from *SourceTopic) topology.TopicSpec {
 	return spec
 }
 
-// begin starts or resumes the copy of a topic. If it cannot, it sets t.Reason, and marks the topic as Refused unless
+// begin starts or resumes the copy of a topic. If it cannot, it sets t.Reason, and marks the topic as refused unless
 // it is already being copied. With dryRun it changes only t.
-func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
-	if t.State == Finished || t.State == Failed {
+func (v *survey) begin(ctx context.Context, t *comparedTopic, dryRun bool) {
+	if t.State == api.MigrationFinished || t.State == api.MigrationFailed {
 		return
 	}
 
@@ -127,12 +128,12 @@ func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
 	}
 
 	switch {
-	case err != nil && t.State == Copying:
+	case err != nil && t.State == api.MigrationCopying:
 		t.Reason = err.Error()
 	case err != nil:
-		t.State, t.Reason = Refused, err.Error()
+		t.State, t.Reason = api.MigrationRefused, err.Error()
 	case !dryRun:
-		t.State = Copying
+		t.State = api.MigrationCopying
 	}
 }
 
@@ -152,7 +153,7 @@ func (v *survey) listGroups(ctx context.Context) {
 	}
 
 	selected := map[string]bool{}
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		selected[t.Name] = true
 	}
 	for _, g := range groups {

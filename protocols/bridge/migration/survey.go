@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
@@ -35,94 +36,34 @@ type Request struct {
 	asOperator bool // the request only reads, and needs no User
 }
 
-// State is how far the migration of a topic is.
-type State string
-
-// The states of a topic.
-const (
-	NotStarted State = "not_started"
-	Refused    State = "refused" // it cannot start
-	Copying    State = "copying"
-	Failed     State = "failed" // the copy has stopped for good, and is read-only
-	Finished   State = "finished"
-	Aborted    State = "aborted"
-)
-
-// Report compares the two sides of a migration.
-type Report struct {
-	Topics []*TopicReport `json:"topics"` // by name
-	// Blocked is why the shovel does not copy all its topics and groups now, or in a dry run why it would not.
-	Blocked string `json:"blocked,omitempty"`
-	// Obstacles holds the reasons against finishing that belong to no topic.
-	Obstacles []string `json:"obstacles,omitempty"`
-
-	// Only Finish sets Reading, Sides and Notes. Notes has a sentence about each thing that clients will notice,
-	// and about each group of the Request that is unknown.
-	Reading *Reading `json:"reading,omitempty"`
-	Sides   []Side   `json:"sides,omitempty"`
-	Notes   []string `json:"notes,omitempty"`
-
-	// Start sets all of the following fields. Finish sets all except Groups.
-	Groups []string `json:"groups,omitempty"` // whose offsets are copied
-	ACLs   int      `json:"acls"`             // how many are imported
-	// NewACLs names the imported ACLs that the tenant did not have before.
-	NewACLs []string `json:"new_acls,omitempty"`
-	// NotCopied has a sentence about each thing that stays behind.
-	NotCopied []string `json:"not_copied,omitempty"`
-	Advice    []Advice `json:"advice,omitempty"`
-}
-
-// Side describes a topic or a group in Kafka and here, for a table.
-type Side struct {
-	Name  string `json:"name"`
-	Kafka string `json:"kafka"`
-	Here  string `json:"here"`
-}
-
-// TopicReport compares the two sides of a topic.
-type TopicReport struct {
-	Name   string `json:"name"` // in Kafka
-	State  State  `json:"state"`
-	Reason string `json:"reason,omitempty"` // why it is refused or failed, or its offsets are unknown
-	// Ends holds the end of each partition in Kafka. It is empty if they are unknown.
-	Ends []int64 `json:"ends"`
-	// Copied holds the end of the copy of each of those partitions. Stable holds its last stable offset in
-	// Kafka, beyond which nothing can be copied yet.
-	Copied []int64 `json:"copied,omitempty"`
-	Stable []int64 `json:"stable,omitempty"`
-	// Left counts the stable offsets in Kafka that are not copied, including those without a record.
-	Left int64 `json:"left"`
-	// Obstacles holds the reasons against finishing the topic. Only Finish sets it.
-	Obstacles []string `json:"obstacles,omitempty"`
-
+// comparedTopic is the report on a topic, together with what it was made from.
+type comparedTopic struct {
+	api.MigrationTopicReport
 	source    *SourceTopic  // nil if Kafka does not have it
 	topic     *kernel.Topic // nil if this cluster does not have it
 	positions []*position   // by partition of topic; nil where they are unknown
 }
 
-// Reached reports whether the copy has all stable offsets below the Ends of an earlier report.
-func (t *TopicReport) Reached(ends []int64) bool {
-	for index, copied := range t.Copied {
-		goal := t.Stable[index]
-		if index < len(ends) {
-			goal = min(goal, ends[index])
-		}
-		if copied < goal {
-			return false
-		}
-	}
-	return t.Reason == ""
-}
-
 // survey is one comparison of the topics in Kafka with their copies here. Start, Status and Finish each make a survey
-// and return its Report.
+// and return its MigrationReport.
 type survey struct {
-	Report
+	api.MigrationReport                  // its Topics are set by report
+	topics              []*comparedTopic // by name
+
 	s       *Service
 	spec    *shovel.Spec // for the request
 	running *shovel.Spec // nil if the tenant has no migration
 	client  *topology.Client
 	kafka   Kafka
+}
+
+// report returns the result of the survey.
+func (v *survey) report() *api.MigrationReport {
+	v.Topics = make([]*api.MigrationTopicReport, len(v.topics))
+	for i, t := range v.topics {
+		v.Topics[i] = &t.MigrationTopicReport
+	}
+	return &v.MigrationReport
 }
 
 // errNoMigration returns the CodeNotFound for a tenant without a migration.
@@ -132,7 +73,7 @@ func errNoMigration(tenant string) error {
 
 // newSurvey compares the topics of a request. The caller must close its client of Kafka.
 func (s *Service) newSurvey(ctx context.Context, req *Request) (_ *survey, err error) {
-	v := &survey{s: s, Report: Report{Topics: []*TopicReport{}}}
+	v := &survey{s: s}
 	uri := req.URI
 	if running, ok := s.cfg.Shovels.Get(req.Tenant, shovel.MigrationName); ok && running.Migration != nil {
 		v.running, uri = running, cmp.Or(uri, running.Source.URIs[0])
@@ -186,7 +127,7 @@ func (v *survey) compare(ctx context.Context, names []string) error {
 	}
 	v.locate(ctx) // first, so that no copy is ahead of the offsets
 	v.kafka.ListOffsets(ctx, v.sources())
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		t.evaluate(cluster)
 	}
 	return nil
@@ -194,14 +135,14 @@ func (v *survey) compare(ctx context.Context, names []string) error {
 
 // selectTopics lists the named topics, or else those of Kafka and those that are being migrated.
 func (v *survey) selectTopics(all []*SourceTopic, names []string) error {
-	known := map[string]*TopicReport{}
+	known := map[string]*comparedTopic{}
 	for name, from := range indexByName(all) {
 		t, _ := v.s.cfg.View.State().Topic(v.spec.Tenant, kernel.Plain, name)
-		known[from.Name] = &TopicReport{Name: from.Name, source: from, topic: t}
+		known[from.Name] = &comparedTopic{MigrationTopicReport: api.MigrationTopicReport{Name: from.Name}, source: from, topic: t}
 	}
 	for _, t := range v.s.migrated(v.spec.Tenant) {
 		if name, _ := kafkaname.FromTopic(t.Name); known[name] == nil && (t.Migrating() || len(names) > 0) {
-			known[name] = &TopicReport{Name: name, topic: t}
+			known[name] = &comparedTopic{MigrationTopicReport: api.MigrationTopicReport{Name: name}, topic: t}
 		}
 	}
 
@@ -212,14 +153,14 @@ func (v *survey) selectTopics(all []*SourceTopic, names []string) error {
 		if known[name] == nil {
 			return kernel.NewError(kernel.CodePrecondition, "Kafka has no topic '%s' that the user may describe", name)
 		}
-		v.Topics = append(v.Topics, known[name])
+		v.topics = append(v.topics, known[name])
 	}
 	return nil
 }
 
 // sources returns the selected topics that Kafka has.
 func (v *survey) sources() (list []*SourceTopic) {
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		if t.source != nil {
 			list = append(list, t.source)
 		}
@@ -230,7 +171,7 @@ func (v *survey) sources() (list []*SourceTopic) {
 // locate asks the leaders for the positions of the topics that exist here.
 func (v *survey) locate(ctx context.Context) {
 	var queries []func()
-	for _, t := range v.Topics {
+	for _, t := range v.topics {
 		if t.topic == nil {
 			continue
 		}
@@ -247,16 +188,16 @@ func (v *survey) locate(ctx context.Context) {
 }
 
 // evaluate sets the exported fields of a topic.
-func (t *TopicReport) evaluate(cluster string) {
+func (t *comparedTopic) evaluate(cluster string) {
 	t.State, t.Ends = t.storedState(), []int64{}
 	switch {
-	case t.State == Failed:
+	case t.State == api.MigrationFailed:
 		t.Reason = t.topic.Migration.Failure
 	case t.source == nil:
 		t.Reason = errNoSource.Error()
 	case t.source.Err != nil:
 		t.Reason = t.source.Err.Error()
-	case t.State != NotStarted && t.topic.Migration.Source != sourceID(cluster, t.source):
+	case t.State != api.MigrationNotStarted && t.topic.Migration.Source != sourceID(cluster, t.source):
 		t.Reason = "it is the copy of another Kafka topic of that name"
 	case slices.Contains(t.positions, nil):
 		t.Reason = "a partition has no leader here"
@@ -265,23 +206,23 @@ func (t *TopicReport) evaluate(cluster string) {
 	}
 }
 
-func (t *TopicReport) storedState() State {
+func (t *comparedTopic) storedState() api.MigrationState {
 	if t.topic == nil || t.topic.Migration == nil {
-		return NotStarted
+		return api.MigrationNotStarted
 	}
 	switch m := t.topic.Migration; {
 	case m.State == kernel.MigrationFinished:
-		return Finished
+		return api.MigrationFinished
 	case m.State == kernel.MigrationAborted:
-		return Aborted
+		return api.MigrationAborted
 	case m.Failure != "":
-		return Failed
+		return api.MigrationFailed
 	}
-	return Copying
+	return api.MigrationCopying
 }
 
 // measure sets Ends and Left, or else Reason.
-func (t *TopicReport) measure() {
+func (t *comparedTopic) measure() {
 	var ends []int64
 	for index := range t.source.Partitions {
 		from := &t.source.Partitions[index]
@@ -297,7 +238,7 @@ func (t *TopicReport) measure() {
 }
 
 // positionOf returns the position of a partition, or nil if it does not exist here.
-func (t *TopicReport) positionOf(index int) *position {
+func (t *comparedTopic) positionOf(index int) *position {
 	if index >= len(t.positions) {
 		return nil
 	}
@@ -305,7 +246,7 @@ func (t *TopicReport) positionOf(index int) *position {
 }
 
 // hasOwnRecords reports whether clients have written to the topic here.
-func (t *TopicReport) hasOwnRecords() bool {
+func (t *comparedTopic) hasOwnRecords() bool {
 	return slices.ContainsFunc(t.positions, func(at *position) bool { return at.GetEnd() != at.GetCopied() })
 }
 
@@ -324,7 +265,7 @@ func (v *survey) describeShovel(ctx context.Context) {
 
 // Status compares the topics of a migration. Errors: CodeNotFound, CodeInvalid (the URI), CodeAccessRefused,
 // and CodePrecondition if Kafka does not answer, is another cluster or lacks a named topic.
-func (s *Service) Status(ctx context.Context, tenant string) (*Report, error) {
+func (s *Service) Status(ctx context.Context, tenant string) (*api.MigrationReport, error) {
 	v, err := s.newSurvey(ctx, &Request{Tenant: tenant, asOperator: true})
 	if err != nil {
 		return nil, err
@@ -332,5 +273,5 @@ func (s *Service) Status(ctx context.Context, tenant string) (*Report, error) {
 	defer v.kafka.Close()
 
 	v.describeShovel(ctx)
-	return &v.Report, nil
+	return v.report(), nil
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // DamageError prints the names of damaged files, and returns an error if there are any.
@@ -25,7 +25,7 @@ func (a *App) PrintImportReport(raw json.RawMessage, dryRun, skip bool) (warning
 	var report struct {
 		Objects  map[string]int
 		Problems RawList
-		Warnings []definitions.Problem
+		Warnings []api.ImportProblem
 	}
 	if err := json.Unmarshal(raw, &report); err != nil {
 		return 0, fmt.Errorf("unexpected response from the node: %w", err)

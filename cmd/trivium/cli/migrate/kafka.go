@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	kafkamigration "github.com/trivium-mq/trivium/protocols/bridge/migration"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
@@ -134,7 +133,7 @@ func (m *kafkaMigration) settings() api.MigrationSettings {
 
 // tryFinish asks the cluster to compare itself with Kafka, and to finish the migration if nothing has changed since
 // earlier. earlier is the Reading in the previous report, or nil for the first comparison.
-func (m *kafkaMigration) tryFinish(earlier *kafkamigration.Reading) (*kafkamigration.Report, error) {
+func (m *kafkaMigration) tryFinish(earlier *api.MigrationReading) (*api.MigrationReport, error) {
 	body := api.MigrationFinish{
 		MigrationSettings: m.settings(),
 		Reading:           earlier,
@@ -145,9 +144,9 @@ func (m *kafkaMigration) tryFinish(earlier *kafkamigration.Reading) (*kafkamigra
 }
 
 // call sends a request. While the cluster is unavailable, it retries the request for up to retryLimit.
-func (m *kafkaMigration) call(call api.Call) (*kafkamigration.Report, error) {
+func (m *kafkaMigration) call(call api.Call) (*api.MigrationReport, error) {
 	for began := time.Now(); ; {
-		report := &kafkamigration.Report{}
+		report := &api.MigrationReport{}
 		err := m.c.Do(call, report)
 		if apiclient.IsNotFound(err) && m.uri == "" {
 			return nil, errors.New("no migration from Kafka is running; give its URI")
@@ -191,14 +190,14 @@ func (m *kafkaMigration) runStart() error {
 			return err
 		}
 	}
-	if n := countTopics(report, kafkamigration.Refused) + countTopics(report, kafkamigration.Failed); n > 0 {
+	if n := countTopics(report, api.MigrationRefused) + countTopics(report, api.MigrationFailed); n > 0 {
 		return fmt.Errorf("%d of %d topics cannot be copied; see above", n, len(report.Topics))
 	}
 	if m.dryRun {
 		return predictedFailure(report)
 	}
 
-	if countTopics(report, kafkamigration.Copying) > 0 {
+	if countTopics(report, api.MigrationCopying) > 0 {
 		m.printf("The copies have caught up. They follow Kafka, and are read-only.")
 		m.printf("To switch, stop the producers and consumers, and run this command with --finish.")
 	}
@@ -206,9 +205,9 @@ func (m *kafkaMigration) runStart() error {
 }
 
 // predictedFailure returns why the copy would fail after a dry run that has refused no topic, or nil.
-func predictedFailure(report *kafkamigration.Report) error {
+func predictedFailure(report *api.MigrationReport) error {
 	for _, t := range report.Topics {
-		if t.State == kafkamigration.Copying && t.Reason != "" {
+		if t.State == api.MigrationCopying && t.Reason != "" {
 			return fmt.Errorf("topic '%s' cannot be copied now: %s", t.Name, t.Reason)
 		}
 	}
@@ -218,7 +217,7 @@ func predictedFailure(report *kafkamigration.Report) error {
 	return nil
 }
 
-func countTopics(report *kafkamigration.Report, state kafkamigration.State) (n int) {
+func countTopics(report *api.MigrationReport, state api.MigrationState) (n int) {
 	for _, t := range report.Topics {
 		if t.State == state {
 			n++
@@ -228,7 +227,7 @@ func countTopics(report *kafkamigration.Report, state kafkamigration.State) (n i
 }
 
 // printPlan prints the report of a start.
-func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
+func (m *kafkaMigration) printPlan(report *api.MigrationReport) {
 	copying, importing := "copying", "imported"
 	if m.dryRun {
 		copying, importing = "would copy", "would import"
@@ -236,9 +235,9 @@ func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
 
 	for _, t := range report.Topics {
 		switch {
-		case t.State == kafkamigration.Finished:
+		case t.State == api.MigrationFinished:
 			m.printf("topic '%s': finished", t.Name)
-		case t.State == kafkamigration.Refused || t.State == kafkamigration.Failed:
+		case t.State == api.MigrationRefused || t.State == api.MigrationFailed:
 			m.printf("topic '%s': %s: %s", t.Name, t.State, t.Reason)
 		case t.Reason != "":
 			m.printf("topic '%s': waiting: %s", t.Name, t.Reason)
@@ -259,7 +258,7 @@ func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
 }
 
 // printImport prints the ACLs that a run adds, what stays behind, and what clients would miss.
-func (m *kafkaMigration) printImport(report *kafkamigration.Report) {
+func (m *kafkaMigration) printImport(report *api.MigrationReport) {
 	for _, acl := range report.NewACLs {
 		m.printf("new ACL: %s", acl)
 	}
@@ -276,11 +275,11 @@ func (m *kafkaMigration) printImport(report *kafkamigration.Report) {
 
 // awaitCopy waits until each topic that earlier shows as being copied has reached the end offsets in that report, and
 // prints the progress. It fails if the copy of such a topic fails or stays blocked.
-func (m *kafkaMigration) awaitCopy(earlier *kafkamigration.Report) error {
+func (m *kafkaMigration) awaitCopy(earlier *api.MigrationReport) error {
 	// The goals stay fixed, because a copy would never reach the current end while producers are writing.
 	goals := map[string][]int64{}
 	for _, t := range earlier.Topics {
-		if t.State == kafkamigration.Copying {
+		if t.State == api.MigrationCopying {
 			goals[t.Name] = t.Ends
 		}
 	}
@@ -301,9 +300,9 @@ func (m *kafkaMigration) awaitCopy(earlier *kafkamigration.Report) error {
 			goal, awaited := goals[t.Name]
 			switch {
 			case !awaited:
-			case t.State == kafkamigration.Failed:
+			case t.State == api.MigrationFailed:
 				return fmt.Errorf("the copy of topic '%s' has stopped: %s", t.Name, t.Reason)
-			case t.State == kafkamigration.Copying && !t.Reached(goal):
+			case t.State == api.MigrationCopying && !t.Reached(goal):
 				behind[t.Name] = goal
 				left += t.Left
 			}
@@ -343,10 +342,10 @@ func (m *kafkaMigration) runFinish() error {
 	quietUntil := time.Now().Add(quietTime)
 
 	// An obstacle of a topic that is not being copied does not go away by waiting, so it is reported at once.
-	lasting := func(t *kafkamigration.TopicReport) bool {
-		return t.State != kafkamigration.Copying && len(t.Obstacles) > 0
+	lasting := func(t *api.MigrationTopicReport) bool {
+		return t.State != api.MigrationCopying && len(t.Obstacles) > 0
 	}
-	waits := countTopics(report, kafkamigration.Copying) > 0 && !m.dryRun && !slices.ContainsFunc(report.Topics, lasting)
+	waits := countTopics(report, api.MigrationCopying) > 0 && !m.dryRun && !slices.ContainsFunc(report.Topics, lasting)
 	if waits {
 		if report, err = m.finishWhenQuiet(report, quietUntil); err != nil {
 			return err
@@ -382,7 +381,7 @@ func (m *kafkaMigration) runFinish() error {
 
 // finishWhenQuiet waits until the copies have caught up and the time until has come. It then finishes the topics,
 // provided that no offset has changed since the report earlier.
-func (m *kafkaMigration) finishWhenQuiet(earlier *kafkamigration.Report, until time.Time) (*kafkamigration.Report, error) {
+func (m *kafkaMigration) finishWhenQuiet(earlier *api.MigrationReport, until time.Time) (*api.MigrationReport, error) {
 	m.printObstacles("waiting", earlier)
 	m.printf("watching the partitions and groups of both sides for %v", quietTime)
 	if err := m.awaitCopy(earlier); err != nil {
@@ -395,7 +394,7 @@ func (m *kafkaMigration) finishWhenQuiet(earlier *kafkamigration.Report, until t
 }
 
 // printObstacles prints each obstacle of a report after a label, and returns their number.
-func (m *kafkaMigration) printObstacles(label string, report *kafkamigration.Report) (n int) {
+func (m *kafkaMigration) printObstacles(label string, report *api.MigrationReport) (n int) {
 	for _, line := range report.Obstacles {
 		m.printf("%s: %s", label, line)
 	}

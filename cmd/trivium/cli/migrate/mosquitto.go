@@ -368,7 +368,7 @@ func (m *mosquittoImport) patternsOf(user string) []mosquitto.Rule {
 // sendRole imports the role. The role is written even if there are no pattern lines, to remove the rules of an earlier
 // import.
 func (m *mosquittoImport) sendRole(rules []kernel.MQTTRule) error {
-	p := definitions.Rule{VHost: m.tenant, Configure: noName, Write: noName, Read: noName}
+	p := api.RolePermission{VHost: m.tenant, Configure: noName, Write: noName, Read: noName}
 	if m.noACL { // no list of rules covers all topics that start with "$"
 		p.Write, p.Read = `^amq\.topic$`, `^(amq\.topic$|\$share/)`
 	} else {
@@ -379,13 +379,13 @@ func (m *mosquittoImport) sendRole(rules []kernel.MQTTRule) error {
 
 // sendUsers imports a batch of users.
 func (m *mosquittoImport) sendUsers(batch []importedUser) error {
-	var permissions []definitions.Permission
+	var permissions []api.Permission
 	var rules []definitions.MQTTPermission
 	for _, u := range batch {
 		// Denials give no access to the tenant, but Mosquitto lets a user without topics connect.
 		onlyConnects := len(u.Roles) == 0 && !(&kernel.RuleSet{MQTT: u.rules}).Allows()
 		if u.hadPermissions || onlyConnects {
-			permissions = append(permissions, definitions.Permission{
+			permissions = append(permissions, api.Permission{
 				User:      u.Name,
 				VHost:     m.tenant,
 				Configure: noName,

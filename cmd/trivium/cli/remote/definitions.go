@@ -100,7 +100,7 @@ func readDefinitions(a *command.App, path string) (text []byte, err error) {
 // confirmMerge asks before the objects of several tenants are imported into the selected one. A script is warned.
 func confirmMerge(a *command.App, text []byte) error {
 	var f definitions.File
-	if a.Tenant == "" || definitions.Decode(text, &f) != nil { // the node reports what is wrong
+	if a.Tenant == "" || api.Decode(text, &f) != nil { // the node reports what is wrong
 		return nil
 	}
 	merge := f.Merge()

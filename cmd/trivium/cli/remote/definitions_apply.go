@@ -56,7 +56,7 @@ As with diff, the exit code is 0 without differences, 1 with differences, and 2 
 }
 
 // checkEqual returns an error unless the cluster is what the file says.
-func checkEqual(comparison *definitions.Comparison) error {
+func checkEqual(comparison *api.DefinitionsComparison) error {
 	switch spared := countSpared(comparison); {
 	case len(comparison.Problems) > 0:
 		return fmt.Errorf("the file is invalid (problems: %d)", len(comparison.Problems))
@@ -69,7 +69,7 @@ func checkEqual(comparison *definitions.Comparison) error {
 }
 
 // countSpared returns the number of spared objects that count as differences.
-func countSpared(comparison *definitions.Comparison) (count int) {
+func countSpared(comparison *api.DefinitionsComparison) (count int) {
 	for _, u := range comparison.Unlisted {
 		if u.Command != "" {
 			count++
@@ -117,10 +117,10 @@ It exits with 1 if --prune spares a difference. After an interruption, run it ag
 	return cmd
 }
 
-func applyPlan(a *command.App, c *command.Client, req api.DiffRequest, plan *definitions.Comparison) error {
+func applyPlan(a *command.App, c *command.Client, req api.DiffRequest, plan *api.DefinitionsComparison) error {
 	result := "no changes"
 	if len(plan.Changes) > 0 {
-		var applied definitions.Comparison
+		var applied api.DefinitionsComparison
 		call := api.ApplyDefinitions.Call(api.ApplyRequest{DiffRequest: req, Confirmation: plan.Confirmation})
 		if err := c.DoWithProgress(call, &applied, apiclient.NewProgress("applying", apiclient.ObjectCount)); err != nil {
 			return err
@@ -133,7 +133,7 @@ func applyPlan(a *command.App, c *command.Client, req api.DiffRequest, plan *def
 	}
 
 	a.Say("%s", result)
-	return checkEqual(&definitions.Comparison{Unlisted: plan.Unlisted})
+	return checkEqual(&api.DefinitionsComparison{Unlisted: plan.Unlisted})
 }
 
 // confirmRisks asks the user to confirm a plan with risky changes, and returns an error unless the answer is yes.
@@ -152,7 +152,7 @@ func diffRequest(a *command.App, path string, prune []string) (api.DiffRequest, 
 
 // printComparison prints the changes. Problems, warnings and unlisted objects go to standard error, so that standard
 // output is empty if the cluster matches the file.
-func printComparison(a *command.App, comparison *definitions.Comparison, prune []string) error {
+func printComparison(a *command.App, comparison *api.DefinitionsComparison, prune []string) error {
 	if a.Format != "table" {
 		raw, err := json.Marshal(comparison)
 		if err != nil {
@@ -198,7 +198,7 @@ func printComparison(a *command.App, comparison *definitions.Comparison, prune [
 
 // printUnlisted prints the objects that the cluster has and the file lacks, if --prune would delete them. If withSpared
 // is set, it also prints the objects that --prune keeps, with the reason.
-func printUnlisted(list []definitions.Unlisted, withSpared bool) {
+func printUnlisted(list []api.UnlistedObject, withSpared bool) {
 	for _, u := range list {
 		switch {
 		case u.Prune != "":

@@ -7,7 +7,6 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 func logExchange(a *command.App) *cobra.Command {
@@ -20,7 +19,7 @@ func logExchange(a *command.App) *cobra.Command {
 			body := api.ExchangeLogSettings{Topic: topic, User: user}
 			// The flag's default must not be sent, because it would be applied to an existing topic too.
 			if cmd.Flags().Changed("partitions") {
-				body.Partitions = new(definitions.Int(partitions))
+				body.Partitions = new(api.Int(partitions))
 			}
 			var err error
 			if body.Retention, err = parseRetention(retention); err != nil {

@@ -14,7 +14,7 @@ import (
 // that report. query is sent before the change, because the report compares the change with the previous state. If only
 // query fails, the command prints a warning and succeeds.
 func changeAndReport(a *command.App, c *command.Client, query api.Call, change func() error) error {
-	var report match.Report
+	var report api.MatchReport
 	queryErr := c.Do(query, &report)
 	if err := change(); err != nil {
 		return err
@@ -29,7 +29,7 @@ func changeAndReport(a *command.App, c *command.Client, query api.Call, change f
 }
 
 // printMatches prints a report as sentences. With JSON or YAML output, the sentences go to standard error.
-func printMatches(a *command.App, report *match.Report) {
+func printMatches(a *command.App, report *api.MatchReport) {
 	out := a.Out
 	if a.Format != "table" {
 		out = os.Stderr
@@ -53,7 +53,7 @@ func printPolicyMatches(a *command.App, raw json.RawMessage) error {
 		return a.PrintOne(raw)
 	}
 
-	var report match.Report
+	var report api.MatchReport
 	if err := json.Unmarshal(raw, &report); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}

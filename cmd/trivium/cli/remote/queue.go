@@ -10,10 +10,9 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 func queueCommand(a *command.App) *cobra.Command {
@@ -49,9 +48,9 @@ func createQueue(a *command.App) *cobra.Command {
 				values["x-queue-type"] = kind
 			}
 
-			body := definitions.QueueSettings{
-				Durable:    definitions.Bool(durable),
-				AutoDelete: definitions.Bool(autoDelete),
+			body := api.QueueSettings{
+				Durable:    api.Bool(durable),
+				AutoDelete: api.Bool(autoDelete),
 				Arguments:  values,
 			}
 			warnOfUnknownArguments(values)
@@ -133,11 +132,11 @@ func exchangeCommand(a *command.App) *cobra.Command {
 				return err
 			}
 
-			body := definitions.ExchangeSettings{
+			body := api.ExchangeSettings{
 				Type:       kind,
-				Durable:    definitions.Bool(durable),
-				AutoDelete: definitions.Bool(autoDelete),
-				Internal:   definitions.Bool(internal),
+				Durable:    api.Bool(durable),
+				AutoDelete: api.Bool(autoDelete),
+				Internal:   api.Bool(internal),
 				Arguments:  values,
 			}
 			return c.Change(api.PutExchange.Call(api.PutExchangeRequest{ObjectPath: a.Object(args[0]), Body: body}))
@@ -196,7 +195,7 @@ func bindingCommand(a *command.App) *cobra.Command {
 
 			// Keys at this exchange also match MQTT topics, in ways that are easy to get wrong.
 			if args[0] == kernel.ExchangeTopic {
-				explanation := broker.ExplainTopicKey(key)
+				explanation := match.ExplainTopicKey(key)
 				fmt.Fprintln(create.ErrOrStderr(), command.Cell(explanation.Matches))
 				if explanation.Warning != "" {
 					fmt.Fprintln(create.ErrOrStderr(), "Warning:", command.Cell(explanation.Warning))

@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 const quotaHelp = `Quotas apply to the whole cluster and to all protocols.
@@ -39,7 +38,7 @@ func quotaCommand(a *command.App) *cobra.Command {
 	var user string
 	var eachUser bool
 	put := func(c *command.Client, done string, limits map[string]*int64) error {
-		scope := definitions.QuotaScope{VHost: a.Tenant, User: user, EachUser: definitions.Bool(eachUser)}
+		scope := api.QuotaScope{VHost: a.Tenant, User: user, EachUser: api.Bool(eachUser)}
 		switch {
 		case user != "" && (eachUser || a.Tenant != ""):
 			return command.Usagef("--for-user cannot be combined with --each-user or --tenant")

@@ -24,7 +24,7 @@ func roleCommand(a *command.App) *cobra.Command {
 
 	tags := a.AccessVerb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many,
 		func(c *command.Client, args []string) error {
-			return patchRole(c, args[0], api.RolePatch{Tags: new(definitions.Tags(args[1:]))})
+			return patchRole(c, args[0], api.RolePatch{Tags: new(api.Tags(args[1:]))})
 		})
 	clearCmd := a.AccessVerb("clear NAME", "Remove a role's permissions in the tenant", 1, 1,
 		func(c *command.Client, args []string) error {
@@ -41,14 +41,14 @@ var roleColumns = []command.Column{{"name", "name"}, {"tags", "tags"}, {"descrip
 
 // roleRules returns what a role allows and denies.
 func roleRules(_ *command.Client, row json.RawMessage) (command.RawList, error) {
-	var r definitions.Role
+	var r api.RoleDefinition
 	if err := json.Unmarshal(row, &r); err != nil {
 		return nil, fmt.Errorf("unexpected response from the node: %w", err)
 	}
 
 	var rules command.RawList
 	for i := range r.Permissions {
-		for _, rule := range r.Permissions[i].Rows(definitions.AccessRow{}) {
+		for _, rule := range definitions.PermissionRows(&r.Permissions[i], api.AccessRow{}) {
 			text, _ := json.Marshal(rule) // it has no field that can fail
 			rules = append(rules, text)
 		}
@@ -57,7 +57,7 @@ func roleRules(_ *command.Client, row json.RawMessage) (command.RawList, error) 
 }
 
 func setRole(a *command.App) *cobra.Command {
-	var topic definitions.TopicRule
+	var topic api.TopicRule
 	var description string
 	var cmd *cobra.Command
 	cmd = a.AccessVerb("set NAME CONFIGURE WRITE READ",
@@ -70,7 +70,7 @@ func setRole(a *command.App) *cobra.Command {
 
 			patterns := api.RolePatterns{VHost: a.SelectedTenant().VHost, Configure: args[1], Write: args[2], Read: args[3]}
 			if changed("topic-read") {
-				patterns.Topics = []definitions.TopicRule{topic}
+				patterns.Topics = []api.TopicRule{topic}
 			}
 			patch := api.RolePatch{Permissions: []api.RolePatterns{patterns}}
 			if description != "" {
@@ -96,7 +96,7 @@ func userRoles(a *command.App) *cobra.Command {
 		if err := c.Do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
 			return err
 		}
-		return changeUser(c, args[0], definitions.UserSettings{Roles: new(args[1:]), Keep: true, KeepTags: true})
+		return changeUser(c, args[0], api.UserSettings{Roles: new(args[1:]), Keep: true, KeepTags: true})
 	})
 }
 

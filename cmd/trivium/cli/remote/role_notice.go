@@ -9,14 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // grantToRole calls grant, which gives a role rights in the selected tenant. If the role had rights only in other
 // tenants before, grantToRole prints a notice. Role names are global, so every user of the role now has rights in all
 // those tenants, which the operator may not expect.
 func grantToRole(a *command.App, c *command.Client, name string, grant func() error) error {
-	var before definitions.Role
+	var before api.RoleDefinition
 	if err := c.Do(api.GetRole.Call(api.NamePath{Name: name}), &before); err != nil && !apiclient.IsNotFound(err) {
 		return err
 	}

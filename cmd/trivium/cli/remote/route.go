@@ -5,7 +5,6 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 func routeCommand(a *command.App) *cobra.Command {
@@ -27,7 +26,7 @@ func setRoute(a *command.App) *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.Verb("set NAME TOPIC TEMPLATE", "Create or update a route; TEMPLATE may contain {key} and {header.NAME}", 3, 3,
 		func(c *command.Client, args []string) error {
-			route := definitions.Route{
+			route := api.RouteDefinition{
 				Topic:      args[1],
 				Template:   args[2],
 				QoS:        &qos,
@@ -39,7 +38,7 @@ func setRoute(a *command.App) *cobra.Command {
 				route.Exchange = &exchange
 			}
 
-			body := api.RouteSettings{Route: route, FromBeginning: fromBeginning}
+			body := api.RouteSettings{RouteDefinition: route, FromBeginning: fromBeginning}
 			return c.Change(api.PutRoute.Call(api.PutRouteRequest{ObjectPath: a.Object(args[0]), Body: body}))
 		})
 

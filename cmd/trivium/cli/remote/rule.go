@@ -16,7 +16,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // resourceMQTT is the RESOURCE argument that selects MQTT rules. Every other RESOURCE selects ACLs.
@@ -131,7 +130,7 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 				return command.Usagef("--except is only for MQTT rules, and --prefix only for the others")
 			}
 
-			added := e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect, Except: except}, prefix)
+			added := e.namedRules(words, resource, patterns, api.MQTTRule{Effect: effect, Except: except}, prefix)
 			if effect == "allow" && !c.Preview.DryRun {
 				c.Preview = nil // an allow rule stops nothing
 			}
@@ -156,11 +155,11 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 
 // namedRules returns the rules that the arguments of a command name. template has their effect and their exceptions.
 func (e *ruleCommands) namedRules(words []string, resource string, patterns []string,
-	template definitions.MQTTRule, prefix bool,
+	template api.MQTTRule, prefix bool,
 ) (rules api.Rules) {
 	if e.others {
 		template.Access, template.Others = "readwrite", true
-		return api.Rules{MQTT: []definitions.MQTTRule{template}}
+		return api.Rules{MQTT: []api.MQTTRule{template}}
 	}
 
 	for _, pattern := range patterns {
@@ -169,7 +168,7 @@ func (e *ruleCommands) namedRules(words []string, resource string, patterns []st
 				template.Access, template.Filter = access, pattern
 				rules.MQTT = append(rules.MQTT, template)
 			} else {
-				acl := definitions.ACL{Effect: template.Effect, Access: access, Resource: resource, Name: pattern, Prefix: prefix}
+				acl := api.ACL{Effect: template.Effect, Access: access, Resource: resource, Name: pattern, Prefix: prefix}
 				rules.ACLs = append(rules.ACLs, acl)
 			}
 		}
@@ -179,7 +178,7 @@ func (e *ruleCommands) namedRules(words []string, resource string, patterns []st
 
 // ofUser returns a request with rules of a user in the selected tenant.
 func (e *ruleCommands) ofUser(name string, rules api.Rules) api.RulesRequest {
-	return api.RulesRequest{TenantUserPath: e.a.UserInTenant(name), Body: definitions.RuleSet{MQTT: rules.MQTT, ACLs: rules.ACLs}}
+	return api.RulesRequest{TenantUserPath: e.a.UserInTenant(name), Body: api.RuleSet{MQTT: rules.MQTT, ACLs: rules.ACLs}}
 }
 
 // ofRole returns a request with rules of a role in the selected tenant.
@@ -222,7 +221,7 @@ func (e *ruleCommands) remove() *cobra.Command {
 				return command.Usagef("--prefix is not for MQTT rules")
 			}
 			return e.removeRules(c, words[0],
-				e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect}, prefix))
+				e.namedRules(words, resource, patterns, api.MQTTRule{Effect: effect}, prefix))
 		})
 
 	cmd.Flags().StringVar(&effect, "effect", "", "remove only the rules that allow, or that deny")
@@ -248,7 +247,7 @@ func (e *ruleCommands) clear() *cobra.Command {
 	return cmd
 }
 
-// ruleColumns show a definitions.AccessRow without its tenant and its holder.
+// ruleColumns show a api.AccessRow without its tenant and its holder.
 var ruleColumns = []command.Column{{"effect", "effect"}, {"access", "access"}, {"resource", "resource"}, {"match", "match"}}
 
 func (e *ruleCommands) list() *cobra.Command {
@@ -264,7 +263,7 @@ func (e *ruleCommands) list() *cobra.Command {
 			}
 
 			rows = slices.DeleteFunc(rows, func(text json.RawMessage) bool {
-				var row definitions.AccessRow
+				var row api.AccessRow
 				return e.a.Tenant != "" && json.Unmarshal(text, &row) == nil && !access.MatchAny([]string{row.VHost}, e.a.Tenant)
 			})
 			return e.a.PrintList(rows)

@@ -16,7 +16,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
@@ -95,7 +94,7 @@ func setShovel(a *command.App) *cobra.Command {
 				}
 			}
 
-			settings := api.ShovelSettings{Stopped: definitions.Bool(stopped), User: user}
+			settings := api.ShovelSettings{Stopped: api.Bool(stopped), User: user}
 			if err := c.PutShovel(a.Object(args[0]), value, settings); err != nil {
 				return err
 			}

@@ -59,7 +59,7 @@ func printProblems(a *command.App, problems []api.Problem) {
 	}
 	for _, p := range problems {
 		since := time.UnixMilli(p.Since)
-		printWrapped(a, strings.ToUpper(command.Cell(string(p.Severity)))+": "+command.Cell(p.Title))
+		printWrapped(a, strings.ToUpper(command.Cell(p.Severity))+": "+command.Cell(p.Title))
 		if where := problemLocation(&p); where != "" {
 			printWrapped(a, "  Where:  "+command.Cell(where))
 		}
@@ -133,7 +133,7 @@ func onLines(text string, labels ...string) string {
 func problemLocation(p *api.Problem) string {
 	var parts []string
 	if p.Object != "" {
-		parts = append(parts, strings.ReplaceAll(string(p.ObjectType), "_", " ")+" "+p.Object)
+		parts = append(parts, strings.ReplaceAll(p.ObjectType, "_", " ")+" "+p.Object)
 	}
 	if p.VHost != "" {
 		parts = append(parts, "tenant "+p.VHost)

@@ -8,7 +8,6 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 // tenantFlags are the settings that tenant create and tenant alter take.
@@ -26,7 +25,7 @@ func (f *tenantFlags) addTo(cmd *cobra.Command) *cobra.Command {
 }
 
 // apply replaces the settings whose flags were given, and reports whether that changes any.
-func (f *tenantFlags) apply(settings *definitions.VHostSettings) (changes bool) {
+func (f *tenantFlags) apply(settings *api.VHostSettings) (changes bool) {
 	old := *settings
 	if f.cmd.Flags().Changed("description") {
 		settings.Description = f.description
@@ -37,7 +36,7 @@ func (f *tenantFlags) apply(settings *definitions.VHostSettings) (changes bool) 
 	return settings.Description != old.Description || settings.DefaultType != old.DefaultType
 }
 
-func putTenant(name string, settings definitions.VHostSettings) api.Call {
+func putTenant(name string, settings api.VHostSettings) api.Call {
 	return api.PutVHost.Call(api.PutVHostRequest{TenantPath: api.TenantPath{VHost: name}, Body: settings})
 }
 
@@ -45,7 +44,7 @@ func createTenant(a *command.App) *cobra.Command {
 	var flags tenantFlags
 	cmd := a.Verb("create NAME", "Create a tenant and grant yourself all permissions in it", 1, 1,
 		func(c *command.Client, args []string) error {
-			var settings definitions.VHostSettings
+			var settings api.VHostSettings
 			flags.apply(&settings)
 			if err := c.Change(putTenant(args[0], settings).IfAbsent()); !apiclient.IsPreconditionFailed(err) {
 				return err
@@ -71,7 +70,7 @@ func alterTenant(a *command.App) *cobra.Command {
 				return command.Usagef("give --description or --default-queue-type")
 			}
 
-			var settings definitions.VHostSettings
+			var settings api.VHostSettings
 			if err := c.Do(api.GetVHost.Call(api.TenantPath{VHost: args[0]}), &settings); err != nil {
 				return err
 			}

@@ -6,7 +6,6 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 func topicCommand(a *command.App) *cobra.Command {
@@ -16,7 +15,7 @@ func topicCommand(a *command.App) *cobra.Command {
 	create := a.Verb("create NAME", "Create a topic, or set the retention and the config of an existing one", 1, 1,
 		func(c *command.Client, args []string) error {
 			body := api.TopicSettings{
-				TopicConfig: api.TopicConfig{Partitions: new(definitions.Int(partitions))},
+				TopicConfig: api.TopicConfig{Partitions: new(api.Int(partitions))},
 				Placement:   placement,
 			}
 			var err error

@@ -10,7 +10,6 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 func alterTopic(a *command.App) *cobra.Command {
@@ -42,7 +41,7 @@ func alterTopic(a *command.App) *cobra.Command {
 		}
 		body := api.TopicConfig{Config: encodeValues(config)}
 		if cmd.Flags().Changed("partitions") {
-			body.Partitions = new(definitions.Int(partitions))
+			body.Partitions = new(api.Int(partitions))
 		} else if len(config) == 0 {
 			return command.Usagef("give at least one of --partitions, --retention, --placement, --config and --delete-config")
 		}

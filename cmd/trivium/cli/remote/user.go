@@ -12,7 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 )
 
 func userCommand(a *command.App) *cobra.Command {
@@ -28,9 +27,9 @@ func userCommand(a *command.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.Change(putUser(args[0], definitions.UserSettings{
+			return c.Change(putUser(args[0], api.UserSettings{
 				Password: &password,
-				Tags:     new(definitions.Tags(tags)),
+				Tags:     new(api.Tags(tags)),
 				Roles:    &roles,
 			}).IfAbsent())
 		})
@@ -60,12 +59,12 @@ func userRules(c *command.Client, user json.RawMessage) (rules command.RawList, 
 	return rules, err
 }
 
-func putUser(name string, settings definitions.UserSettings) api.Call {
+func putUser(name string, settings api.UserSettings) api.Call {
 	return api.PutUser.Call(api.PutUserRequest{UserPath: api.UserPath{User: name}, Body: settings})
 }
 
 // changeUser changes the settings of a user. It does not bring back a user who has been deleted meanwhile.
-func changeUser(c *command.Client, name string, settings definitions.UserSettings) error {
+func changeUser(c *command.Client, name string, settings api.UserSettings) error {
 	return c.Change(putUser(name, settings).IfMatch(api.AnyETag))
 }
 
@@ -103,7 +102,7 @@ func userPassword(a *command.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return changeUser(c, args[0], definitions.UserSettings{Password: &password, KeepTags: true})
+			return changeUser(c, args[0], api.UserSettings{Password: &password, KeepTags: true})
 		})
 }
 
@@ -113,7 +112,7 @@ func userTags(a *command.App) *cobra.Command {
 		if err := c.Do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
 			return err
 		}
-		return changeUser(c, args[0], definitions.UserSettings{Tags: new(definitions.Tags(args[1:])), Keep: true})
+		return changeUser(c, args[0], api.UserSettings{Tags: new(api.Tags(args[1:])), Keep: true})
 	})
 }
 
@@ -233,11 +232,11 @@ func policyCommand(a *command.App) *cobra.Command {
 			for key, value := range definition {
 				values[key] = value
 			}
-			body := definitions.PolicySettings{
+			body := api.PolicySettings{
 				Pattern:    &args[1],
 				ApplyTo:    applyTo,
 				Definition: &values,
-				Priority:   definitions.Int(priority),
+				Priority:   api.Int(priority),
 			}
 			return setPolicy(a, c, api.PutPolicyRequest{ObjectPath: a.Object(args[0]), Body: body}, operator, dryRun)
 		})

@@ -14,9 +14,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
-	"github.com/trivium-mq/trivium/protocols/bridge/migration"
 )
 
 // schemas derives schemas from Go types. Each named struct becomes a component.
@@ -102,7 +99,7 @@ func customSchema(t reflect.Type) *openapi3.Schema {
 		return schema
 	case reflect.TypeFor[api.TextOrNumber]():
 		return openapi3.NewOneOfSchema(text(), openapi3.NewIntegerSchema())
-	case reflect.TypeFor[definitions.Tags]():
+	case reflect.TypeFor[api.Tags]():
 		return openapi3.NewOneOfSchema(openapi3.NewArraySchema().WithItems(text()), text())
 	}
 	return nil
@@ -190,25 +187,15 @@ func jsonFields(t reflect.Type) (fields []reflect.StructField) {
 	return fields
 }
 
-// componentNames has the names of the types whose own name says too little outside their package.
+// componentNames has the names of the types whose component is not named as they are.
 var componentNames = map[reflect.Type]string{
-	reflect.TypeFor[api.Page[any]]():          "Page",
-	reflect.TypeFor[definitions.Problem]():    "ImportProblem",
-	reflect.TypeFor[definitions.Report]():     "ImportReport",
-	reflect.TypeFor[definitions.Comparison](): "DefinitionsComparison",
-	reflect.TypeFor[definitions.Change]():     "DefinitionsChange",
-	reflect.TypeFor[definitions.Difference](): "DefinitionsDifference",
-	reflect.TypeFor[definitions.Unlisted]():   "UnlistedObject",
-	reflect.TypeFor[definitions.Rule]():       "RolePermission",
-	reflect.TypeFor[predicate.Spec]():         "MessageFilter",
-	reflect.TypeFor[predicate.Condition]():    "FilterCondition",
-	reflect.TypeFor[match.Report]():           "MatchReport",
+	reflect.TypeFor[api.Page[any]]():       "Page",
+	reflect.TypeFor[predicate.Spec]():      "MessageFilter",
+	reflect.TypeFor[predicate.Condition](): "FilterCondition",
+	reflect.TypeFor[api.RoleDefinition]():  "Role",
 }
 
 // componentName returns the name of a struct's component, or "" if the struct has no name.
 func componentName(t reflect.Type) string {
-	if t.PkgPath() == reflect.TypeFor[migration.Report]().PkgPath() {
-		return "Migration" + t.Name()
-	}
 	return cmp.Or(componentNames[t], t.Name())
 }

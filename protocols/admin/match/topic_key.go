@@ -1,4 +1,4 @@
-package broker
+package match
 
 import (
 	"fmt"
@@ -7,19 +7,14 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
-
-// KeyExplanation describes a binding key on kernel.ExchangeTopic to a person.
-type KeyExplanation struct {
-	Matches string `json:"matches"`           // a sentence
-	Warning string `json:"warning,omitempty"` // sentences, if the key has a wildcard that does not act as one
-}
 
 // ExplainTopicKey says what a binding key on kernel.ExchangeTopic matches. Such a key is either an MQTT filter or
 // an AMQP pattern, and a wildcard of the other syntax is an ordinary character.
-func ExplainTopicKey(key string) KeyExplanation {
+func ExplainTopicKey(key string) api.KeyExplanation {
 	if key == "" {
-		return KeyExplanation{Matches: "The empty key matches no MQTT topic.", Warning: "The key # would match every topic."}
+		return api.KeyExplanation{Matches: "The empty key matches no MQTT topic.", Warning: "The key # would match every topic."}
 	}
 
 	separator, one := ".", "*"
@@ -32,7 +27,7 @@ func ExplainTopicKey(key string) KeyExplanation {
 	isMistaken := func(level string) bool { return !isWildcard(level) && strings.ContainsAny(level, "*+#") }
 	mixesSeparators := separator == "." && kernel.KeyIsName(key)
 	if slices.ContainsFunc(levels, isMistaken) || mixesSeparators {
-		return KeyExplanation{Matches: "The key probably matches nothing that clients publish.", Warning: keyWarning(key)}
+		return api.KeyExplanation{Matches: "The key probably matches nothing that clients publish.", Warning: keyWarning(key)}
 	}
 
 	filter := key
@@ -40,7 +35,7 @@ func ExplainTopicKey(key string) KeyExplanation {
 		filter = kernel.NameOfKey(key)
 	}
 	if !slices.ContainsFunc(levels, isWildcard) {
-		return KeyExplanation{Matches: fmt.Sprintf("The key matches only the MQTT topic '%s'.", filter)}
+		return api.KeyExplanation{Matches: fmt.Sprintf("The key matches only the MQTT topic '%s'.", filter)}
 	}
 
 	example := slices.Clone(levels)
@@ -51,7 +46,7 @@ func ExplainTopicKey(key string) KeyExplanation {
 			example[i] = "y/z"
 		}
 	}
-	return KeyExplanation{
+	return api.KeyExplanation{
 		Matches: fmt.Sprintf("The key matches the MQTT topics '%s', such as '%s'.", filter, strings.Join(example, "/")),
 	}
 }

@@ -1,10 +1,8 @@
-package broker_test
+package match
 
 import (
 	"strings"
 	"testing"
-
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 func TestTopicKeysAreExplained(t *testing.T) {
@@ -20,7 +18,7 @@ func TestTopicKeysAreExplained(t *testing.T) {
 		{"home/kitchen.*", "nothing", "whole level"},
 		{"sensor*", "nothing", "whole level"},
 	} {
-		got := broker.ExplainTopicKey(c.key)
+		got := ExplainTopicKey(c.key)
 		if !strings.Contains(got.Matches, c.matches) ||
 			!strings.Contains(got.Warning, c.warning) || (got.Warning == "") != (c.warning == "") {
 			t.Errorf("key %s: got %+v, want %q and the warning %q", c.key, got, c.matches, c.warning)
