@@ -52,8 +52,10 @@ endif
 
 ##@ The race detector
 
+# The packages that replicate messages and change the cluster. GitHub gives them a job of their own.
+RACE_REPLICATION := kernel/datagroup/store kernel/datagroup/leader metasvc/cluster
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
-RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
+RACE_EXCLUDED := $(RACE_REPLICATION) kernel/node metasvc metasvc/controller metasvc/placement
 RACE_EXCLUDED += kernel/control/topology/scenarios kernel/node/datadir kernel/rules/access/scenarios
 # It also leaves out these, which start no goroutines. CI runs their tests without the race detector.
 RACE_EXCLUDED += kernel/datagroup/store/internal/fsm kernel/rules/access sharegroup storage/checkpoint storage/keyfile storage/record storage/segment
@@ -77,6 +79,10 @@ race-compile: ## only compile the packages of `make race-short`, into Go's build
 
 race-short: ## the part of `make race` that CI runs
 	$(RACE_GO) test -race -short -p $(JOBS) -timeout 15m -skip $(call any_of,$(RACE_SKIPPED_TESTS)) $(RACE_PACKAGES)
+
+.PHONY: race-replication
+race-replication: ## the part of `make race` that tests the store, its leaders and the cluster
+	$(RACE_GO) test -race -timeout 2h $(addprefix ./,$(RACE_REPLICATION))
 
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
