@@ -29,7 +29,7 @@ var (
 )
 
 // Login authenticates a request with basic credentials, a bearer token, a console session or a client
-// certificate, and sets c.user.
+// certificate, and sets c.User.
 func (c *HTTPCaller) Login() error {
 	var u users.Account
 	var err error

@@ -94,7 +94,7 @@ func postSession(c *HTTPCaller, _ *api.NoParameters) error {
 	return c.startSession()
 }
 
-// startSession answers with a new session for c.user.
+// startSession answers with a new session for c.User.
 func (c *HTTPCaller) startSession() error {
 	token, proof, err := c.Broker.IssueToken(&c.User)
 	if err != nil {

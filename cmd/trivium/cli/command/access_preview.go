@@ -16,7 +16,7 @@ type accessPreview struct {
 // OwnedColumns show the objects that act with a user's permissions.
 var OwnedColumns = []Column{{"tenant", "vhost"}, {"kind", "kind"}, {"name", "name"}, {"user", "user"}, {"effect", "effect"}}
 
-// AccessVerb returns an API command that may take rights away. In addition to what verb provides, the command lists the
+// AccessVerb returns an API command that may take rights away. In addition to what Verb provides, the command lists the
 // bindings, logs, routes, shovels and dead letters that stop as a result, and has the flag --dry-run.
 func (a *App) AccessVerb(use, short string, minArgs, maxArgs int, run func(c *Client, args []string) error) *cobra.Command {
 	var preview accessPreview

@@ -192,7 +192,7 @@ func RawField(row json.RawMessage, path string) any {
 // ListNames returns the names of the objects in a list, from the node and with the login that the flags of cmd select.
 // It returns nil after any error.
 func ListNames(ctx context.Context, cmd *cobra.Command, list ListCall) []string {
-	// Copy the address and the login by their flags, because not every command stores them in an app.
+	// Copy the address and the login by their flags, because not every command stores them in an App.
 	var a App
 	var common cobra.Command
 	a.flags(&common)

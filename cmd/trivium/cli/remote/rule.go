@@ -66,7 +66,7 @@ adding a denial never gives one. This holds in every protocol.
 	return cmd
 }
 
-// makeVerb is app.verb or app.AccessVerb.
+// makeVerb is App.Verb or App.AccessVerb.
 type makeVerb func(use, short string, minArgs, maxArgs int, run func(c *command.Client, args []string) error) *cobra.Command
 
 // verb returns a rule command. Its arguments are the ones that use names, such as NAME and ACCESS, followed by RESOURCE
