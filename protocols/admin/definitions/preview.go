@@ -244,7 +244,8 @@ func (c *Changes) findStops(p *Plan, planned *match.Planned) {
 	}
 	add := func(kind, vhost, name string, refusal error) {
 		if refusal != nil {
-			c.Stops = appendBounded(c.Stops, api.ImportProblem{kind, vhost, name, "will not work: " + refusal.Error()})
+			stop := api.ImportProblem{Kind: kind, VHost: vhost, Name: name, Reason: "will not work: " + refusal.Error()}
+			c.Stops = appendBounded(c.Stops, stop)
 		}
 	}
 
