@@ -16,10 +16,17 @@ var consumerRules = []struct {
 	check func(v any) string
 }{
 	{"x-priority", queuesettings.Integer.CheckArgument},
-	{"x-consumer-timeout", queuesettings.NonNegative.CheckArgument},
+	{"x-consumer-timeout", checkConsumerTimeout},
 	{argStreamOffset, func(v any) string { _, problem := streamOffset(v); return problem }},
 	{argStreamFilter, func(v any) string { _, problem := streamFilter(v); return problem }},
 	{argMatchUnfiltered, queuesettings.Bool.CheckArgument},
+}
+
+func checkConsumerTimeout(v any) string {
+	if queuesettings.IsUnsetTimeout(v) {
+		return ""
+	}
+	return queuesettings.NonNegative.CheckArgument(v)
 }
 
 // consumerArguments validates the arguments of basic.consume and stores them in opt.

@@ -45,9 +45,11 @@ func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error
 		return nil
 	}
 
-	given := d.Arguments
+	given := slices.DeleteFunc(slices.Clone(d.Arguments), func(a kernel.Argument) bool {
+		return a.Name == ArgumentPrefix+ConsumerTimeout && IsUnsetTimeout(a.Value)
+	})
 	if Find(given, QueueType) == nil && d.Type == kernel.Classic && defaultType != kernel.Classic && d.takesDefaultType() {
-		given = append(slices.Clip(given), kernel.Argument{Name: ArgumentPrefix + QueueType, Value: defaultType.String()})
+		given = append(given, kernel.Argument{Name: ArgumentPrefix + QueueType, Value: defaultType.String()})
 	}
 	seen := make(map[string]bool, len(given))
 	d.Arguments = slices.DeleteFunc(fieldtable.Arguments(given), func(a kernel.Argument) bool {
@@ -75,6 +77,10 @@ func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error
 	d.resolved = err == nil
 	return err
 }
+
+// IsUnsetTimeout reports whether the value of x-consumer-timeout stands for an option that is not set. RabbitMQ does not
+// check the type of that argument, so applications get away with such values.
+func IsUnsetTimeout(v any) bool { return v == nil || v == "" || v == false }
 
 // takesDefaultType is false for the queues that only the classic type supports, as in RabbitMQ.
 func (d *Declaration) takesDefaultType() bool {
