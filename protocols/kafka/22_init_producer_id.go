@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,23 +14,17 @@ import (
 // InitProducerId, versions 0-5.
 //
 // v2: flexible
-// v3: the producer sends its current ID and epoch to have the epoch bumped (KIP-360)
+// v3: a transactional producer sends its current ID and epoch to have the epoch bumped (KIP-360)
 // v4, v5: more error codes (KIP-588, KIP-890)
 //
-// With a transactional ID, the response is sent after the ID's open transaction has been aborted.
+// With a transactional ID, the response is sent after the ID's open transaction has been aborted. Without one, the
+// producer always gets a new ID, as in Kafka. The ID in the request proves nothing: some libraries leave it at 0, and
+// producers that share an ID have their batches dropped as each other's duplicates.
 
 func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
 	if req.TransactionalID != nil {
 		c.initTransactions(req, resp)
-		return
-	}
-
-	// Bumping the epoch needs no coordination: an ID belongs to a single producer, and
-	// a partition accepts a higher epoch whose sequence starts at 0.
-	if req.ProducerID >= 0 && req.ProducerEpoch >= 0 &&
-		req.ProducerEpoch < math.MaxInt16-1 && !transaction.IsTransactional(req.ProducerID) {
-		resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch+1
 		return
 	}
 

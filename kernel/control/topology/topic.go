@@ -364,6 +364,10 @@ func (c *Client) Topics() []*kernel.Topic {
 // producerBlock is the number of producer IDs that one commit reserves.
 const producerBlock = 1000
 
+// firstProducerID leaves out the ID 0, which a client uses if it does not fill in the field. A partition may know that ID
+// with a later epoch, which would fence its rightful owner.
+const firstProducerID = 1
+
 // NewProducerID returns a Kafka producer ID that is unique in the cluster.
 func (c *Client) NewProducerID(ctx context.Context) (int64, error) { return c.s.NewProducerID(ctx) }
 
@@ -381,7 +385,7 @@ func (s *Service) NewProducerID(context.Context) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		p.next, p.end = res.Producers, res.Producers+producerBlock
+		p.next, p.end = max(res.Producers, firstProducerID), res.Producers+producerBlock
 	}
 	p.next++
 	return p.next - 1, nil
