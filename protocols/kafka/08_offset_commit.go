@@ -9,13 +9,15 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // OffsetCommit, versions 0-10.
 //
 // v0: no generation; the client is not a group member
-// v1: timestamp; v2-4: retention time; both are ignored because offsets do not expire
+// v1: timestamp, ignored
+// v2-4: retention time, which applies if it is longer than the broker's
 // v6: leader epoch, stored
 // v7: static members (KIP-345)
 // v9: the generation is the member epoch in a group that uses the consumer protocol (KIP-848)
@@ -124,11 +126,12 @@ func (commit *offsetCommit) check(c *conn, refused int16) {
 				rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
 			default:
 				commit.accepted = append(commit.accepted, consumergroup.Offset{
-					Topic:       t.ID,
-					Partition:   qp.Partition,
-					Offset:      qp.Offset,
-					LeaderEpoch: qp.LeaderEpoch,
-					Metadata:    value(qp.Metadata),
+					Topic:           t.ID,
+					Partition:       qp.Partition,
+					Offset:          qp.Offset,
+					LeaderEpoch:     qp.LeaderEpoch,
+					Metadata:        value(qp.Metadata),
+					RetentionMillis: max(req.RetentionTimeMillis, 0),
 				})
 				commit.codes = append(commit.codes, &rp.ErrorCode)
 			}
@@ -139,7 +142,7 @@ func (commit *offsetCommit) check(c *conn, refused int16) {
 		return
 	}
 	if notMember := c.checkCommitter(req, commit.accepted); notMember != 0 {
-		c.recordRefusedCommit(req.Group, commit.accepted, notMember)
+		c.recordRefusedCommit(kafkaname.ToGroup(req.Group), commit.accepted, notMember)
 		commit.refuse(notMember, func(consumergroup.Offset) bool { return true })
 	}
 	commit.refuse(kerr.OffsetMetadataTooLarge.Code, func(o consumergroup.Offset) bool {
@@ -181,12 +184,13 @@ func (c *conn) checkCommitter(req *kmsg.OffsetCommitRequest, offsets []consumerg
 		generation = -1
 	}
 
-	key := c.groupKey(req.Group)
+	group := kafkaname.ToGroup(req.Group)
+	key := c.groupKey(group)
 	code := int16(c.srv.groups.Commit(key, req.MemberID, value(req.InstanceID), generation, partitionsOfOffsets(offsets)...))
 	if code != kerr.IllegalGeneration.Code {
 		return code
 	}
-	switch d, missing := c.describeGroup(req.Group); {
+	switch d, missing := c.describeGroup(group); {
 	case missing == 0 && d.State == coordinator.Empty:
 		return kerr.UnknownMemberID.Code
 	case missing == kerr.GroupIDNotFound.Code && req.Version >= 9:

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // OffsetFetch, versions 0-10.
@@ -99,9 +100,10 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 	}
 
 	var offsets []consumergroup.Offset
-	err := c.client.access.AllowOperation(kernel.OpDescribe, topology.KindGroup, q.Group)
+	group := kafkaname.ToGroup(q.Group)
+	err := c.client.access.AllowOperation(kernel.OpDescribe, topology.KindGroup, group)
 	if err == nil {
-		offsets, err = c.committedOffsets(q.Group)
+		offsets, err = c.committedOffsets(group)
 	}
 	// A group that does not exist is no error. It has no offsets, so each partition gets the offset -1.
 	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
@@ -50,7 +51,7 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 
 		switch req.CoordinatorType {
 		case groupCoordinator:
-			one.ErrorCode = c.authorize(kernel.OpDescribe, topology.KindGroup, key)
+			one.ErrorCode = c.authorize(kernel.OpDescribe, topology.KindGroup, kafkaname.ToGroup(key))
 		case transactionCoordinator:
 			one.ErrorCode = c.authorize(kernel.OpDescribe, topology.KindTransaction, key)
 		}

@@ -5,6 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -18,9 +19,10 @@ import (
 // Kafka, a group that uses the consumer protocol is not found; ConsumerGroupDescribe describes it.
 
 func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
-	for _, name := range req.Groups {
+	for _, id := range req.Groups {
 		out := kmsg.NewDescribeGroupsResponseGroup()
-		out.Group = name
+		out.Group = id
+		name := kafkaname.ToGroup(id)
 		_, out.ErrorCode = c.coordinateGroup(kernel.OpDescribe, name)
 		if out.ErrorCode != 0 {
 			resp.Groups = append(resp.Groups, out)

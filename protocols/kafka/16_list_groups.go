@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -61,7 +62,7 @@ func (c *conn) listConsumerGroups(epoch uint64, req *kmsg.ListGroupsRequest, res
 			continue
 		}
 		out := kmsg.NewListGroupsResponseGroup()
-		out.Group = d.Group
+		out.Group = kafkaname.FromGroup(d.Group)
 		out.ProtocolType = d.ProtocolType
 		out.GroupState = d.State.String()
 		out.GroupType = d.Type

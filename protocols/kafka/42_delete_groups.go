@@ -5,6 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -16,7 +17,7 @@ import (
 func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
 	resp.Groups = mapItems(req.Groups, itself, func(name *string) kmsg.DeleteGroupsResponseGroup {
 		out := kmsg.NewDeleteGroupsResponseGroup()
-		out.Group, out.ErrorCode = *name, c.deleteGroup(*name)
+		out.Group, out.ErrorCode = *name, c.deleteGroup(kafkaname.ToGroup(*name))
 		return out
 	})
 }

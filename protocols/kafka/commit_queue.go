@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // commitQueue lets the pipelined OffsetCommit requests of a connection share syncs. A consumer that commits each record
@@ -33,7 +35,7 @@ func (q *commitQueue) add(c *conn, commit *offsetCommit) {
 	if q.byGroup == nil {
 		q.byGroup = map[string][]*offsetCommit{}
 	}
-	group := commit.req.Group
+	group := kafkaname.ToGroup(commit.req.Group)
 	q.byGroup[group] = append(q.byGroup[group], commit)
 
 	if !q.running {

@@ -72,6 +72,7 @@ type groupService interface {
 	RecordJoin(tenant, group string)
 	RecordFailure(tenant, group string, refused []consumergroup.Offset, cause string)
 	StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, err error)
+	StoresLongTimes() bool
 }
 
 // client holds the parts of a broker.Conn, one for each family of requests.

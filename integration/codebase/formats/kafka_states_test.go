@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/wait"
@@ -95,6 +98,25 @@ var compressible = strings.Repeat("compressible ", 20)
 var kafkaStates = []state{
 	consumerGroup("classic"),
 	consumerGroup("consumer", kgo.ServerSideBalancer()),
+	{"commit with a retention", version.V3, func(c *clients) {
+		c.createTopic("kept", 1)
+		req := kmsg.NewPtrOffsetCommitRequest()
+		req.RetentionTimeMillis = 1 << 50
+		req.Topics = []kmsg.OffsetCommitRequestTopic{{
+			Topic:      c.name("kept"),
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}},
+		}}
+		req.Group = c.name("kept")
+		resp, err := req.RequestWith(c.context(), c.DialKafka(c.T, kgo.MaxVersions(kversion.V2_0_0())))
+		c.must(err)
+		c.must(kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode))
+	}, func(c *clients) {
+		offsets, err := kadm.NewClient(c.DialKafka(c.T)).FetchOffsets(c.context(), c.name("kept"))
+		c.must(err)
+		if o, _ := offsets.Lookup(c.name("kept"), 0); o.At != 1 {
+			c.Errorf("committed offset = %d, want 1", o.At)
+		}
+	}},
 	{"topic and producers", version.V1, func(c *clients) {
 		c.createTopic("topic", 3, "placement", "spread")
 		for _, codec := range []kgo.CompressionCodec{

@@ -184,5 +184,5 @@ func (s *Service) checkOffsets(g *Group) error {
 	if slices.ContainsFunc(g.Offsets, func(o GroupOffset) bool { return len(o.Metadata) > consumergroup.MaxOffsetMetadata }) {
 		return fmt.Errorf("the metadata of an offset is longer than %d bytes", consumergroup.MaxOffsetMetadata)
 	}
-	return kernel.CheckGroupID(g.Name)
+	return kernel.CheckGroupID(kafkaname.ToGroup(g.Name))
 }

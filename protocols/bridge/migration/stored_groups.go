@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // storeGroup stores the offsets of a consumer group. The leader epochs of Kafka mean nothing here.
@@ -19,7 +20,8 @@ func (s *Service) storeGroup(ctx context.Context, tenant, group string, c Offset
 			Metadata:    o.Metadata,
 		}
 	}
-	return s.cfg.ConsumerGroups.Copy(ctx, tenant, group, consumergroup.Copy{Offsets: list, Finished: c.Finished, Replace: c.Replace})
+	return s.cfg.ConsumerGroups.Copy(ctx, tenant, kafkaname.ToGroup(group),
+		consumergroup.Copy{Offsets: list, Finished: c.Finished, Replace: c.Replace})
 }
 
 // listStoredGroups returns a tenant's consumer groups.
@@ -27,7 +29,7 @@ func (s *Service) listStoredGroups(ctx context.Context, tenant string) ([]Stored
 	groups, err := s.cfg.ConsumerGroups.List(ctx, tenant, "")
 	list := make([]StoredGroup, len(groups))
 	for i, g := range groups {
-		list[i] = StoredGroup{Name: g.Name, Members: g.Members}
+		list[i] = StoredGroup{Name: kafkaname.FromGroup(g.Name), Members: g.Members}
 		for _, o := range g.Offsets {
 			id := datagroup.Partition{Topic: o.Topic, Index: o.Partition}
 			list[i].Offsets = append(list[i].Offsets, Offset{

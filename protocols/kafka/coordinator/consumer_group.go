@@ -176,7 +176,7 @@ func (g *consumerGroup) renew(q *ConsumerHeartbeat, fits func(bytes int) bool, n
 	next.topics = q.Topics
 	next.protocols = nil
 	if q.Rebalance >= 0 {
-		next.rebalance = min(q.Rebalance, maxSession)
+		next.rebalance = q.Rebalance
 	}
 
 	if q.Rack != nil {

@@ -31,18 +31,18 @@ func (g *consumerGroup) appendMetadata(b []byte) []byte {
 	}
 	b = appendUint(b, uint64(len(g.members)))
 	for _, c := range g.members {
-		b = c.appendMetadata(b, position)
+		b = c.appendMetadata(b, position, g.limits)
 	}
 	return b
 }
 
-func (c *consumer) appendMetadata(b []byte, position map[TopicID]uint64) []byte {
+func (c *consumer) appendMetadata(b []byte, position map[TopicID]uint64, limits *Limits) []byte {
 	for _, s := range []string{c.id, c.instance, c.rack, c.clientID, c.clientHost, c.assignor, c.subscription.Regex} {
 		b = appendBytes(b, s)
 	}
 	for _, n := range []int64{
 		c.session.Milliseconds(),
-		c.rebalance.Milliseconds(),
+		limits.storedRebalance(c.rebalance).Milliseconds(),
 		int64(c.epoch),
 		int64(c.previousEpoch),
 		int64(c.oldestEpoch),

@@ -27,6 +27,9 @@ type Limits struct {
 	EmptyRetention time.Duration
 	// Accounts is charged for the groups, and limits those of each tenant. It may be nil.
 	Accounts *account.Ledger
+	// StoresLongTimeouts reports whether stored metadata may have a rebalance timeout above 24 hours. nil means that it
+	// may. It must not block.
+	StoresLongTimeouts func() bool
 }
 
 func (l *Limits) defaults() {
@@ -335,8 +338,7 @@ func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 		return
 	}
 
-	// Cap the rebalance timeout to keep timers bounded.
-	q.Rebalance = min(max(q.Rebalance, 0), c.limits.MaxSession)
+	q.Rebalance = max(q.Rebalance, 0)
 	err := c.apply(Key{tenant, q.Group}, true, func(e *entry, now time.Time) {
 		if g, ok := e.machine.(*consumerGroup); ok && g.canDowngrade() {
 			e.machine = g.downgrade(now)

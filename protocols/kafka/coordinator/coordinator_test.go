@@ -71,6 +71,37 @@ func TestCoordinatorTimers(t *testing.T) {
 	})
 }
 
+func TestBusyMemberStaysForItsWholeRebalanceTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout, session = 48 * time.Hour, 30 * time.Minute
+		c := NewCoordinator(Limits{}, nil)
+		defer c.Close()
+		key := Key{"/", "g"}
+		joined := make(chan Joined, 2)
+		join := func(id string) {
+			q := Join{Group: "g", ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}}, Session: session, NewID: id}
+			q.Rebalance = timeout
+			c.Join("/", q, func(j Joined) { joined <- j })
+		}
+		join("busy")
+		busy := <-joined
+		c.Sync("/", Sync{Group: "g", Member: busy.Member, Generation: busy.Generation}, func(Synced) {})
+
+		join("second")
+		for start := time.Now(); time.Since(start) < timeout; time.Sleep(session / 2) {
+			c.Heartbeat(key, busy.Member, "", busy.Generation)
+			if err := c.Commit(key, busy.Member, "", busy.Generation); err != OK {
+				t.Fatalf("commit after %v: got error %d, want none", time.Since(start), err)
+			}
+		}
+
+		synctest.Wait()
+		if err := c.Heartbeat(key, busy.Member, "", busy.Generation); err != UnknownMember {
+			t.Errorf("heartbeat after the timeout: got error %d, want UnknownMember", err)
+		}
+	})
+}
+
 func TestCoordinatorClose(t *testing.T) {
 	c := NewCoordinator(Limits{InitialDelay: time.Hour}, nil)
 	waiting := joinOne(c, "", 10*time.Second)

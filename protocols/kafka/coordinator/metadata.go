@@ -45,11 +45,20 @@ func (g *group) appendMetadata(b []byte) []byte {
 			b = appendBytes(b, s)
 		}
 		b = appendUint(b, uint64(m.session.Milliseconds()))
-		b = appendUint(b, uint64(m.rebalance.Milliseconds()))
+		b = appendUint(b, uint64(g.limits.storedRebalance(m.rebalance).Milliseconds()))
 		b = appendProtocols(b, m.protocols)
 		b = appendBytes(b, m.assignment)
 	}
 	return b
+}
+
+// storedRebalance returns the rebalance timeout to store. The programs that support only cluster version 2 refuse metadata
+// with more than maxSession. l may be nil.
+func (l *Limits) storedRebalance(timeout time.Duration) time.Duration {
+	if timeout > maxSession && l != nil && l.StoresLongTimeouts != nil && !l.StoresLongTimeouts() {
+		return maxSession
+	}
+	return timeout
 }
 
 func appendProtocols(b []byte, protocols []Protocol) []byte {
@@ -131,8 +140,8 @@ func (m *groupMetadata) check() error {
 			return fmt.Errorf("%w: duplicate instance %q", errBadMetadata, o.instance)
 		case !o.supports(m.protocol):
 			return fmt.Errorf("%w: member %q does not support protocol %q", errBadMetadata, o.id, m.protocol)
-		case o.session <= 0 || o.session > maxSession || o.rebalance > maxSession:
-			return fmt.Errorf("%w: member %q has timeouts of %v and %v", errBadMetadata, o.id, o.session, o.rebalance)
+		case o.session <= 0 || o.session > maxSession:
+			return fmt.Errorf("%w: member %q has a session timeout of %v", errBadMetadata, o.id, o.session)
 		}
 		ids[o.id], instances[o.instance] = true, true
 	}

@@ -250,6 +250,20 @@ func TestStaticRejoinWaitsForSave(t *testing.T) {
 }
 
 // Metadata that violates the invariants of a group is rejected.
+// Kafka Streams has used the largest max.poll.interval.ms by default.
+func TestLongRebalanceTimeoutIsStoredIfTheClusterVersionAllows(t *testing.T) {
+	const longest = math.MaxInt32 * time.Millisecond
+	for isAllowed, want := range map[bool]time.Duration{true: longest, false: 24 * time.Hour} {
+		r, _, _ := stable(t)
+		r.g.limits.StoresLongTimeouts = func() bool { return isAllowed }
+		r.g.members[0].rebalance = longest
+
+		if got := r.restored().g.members[0].rebalance; got != want {
+			t.Errorf("allowed = %t: the next coordinator has the timeout %v, want %v", isAllowed, got, want)
+		}
+	}
+}
+
 func TestMalformedMetadata(t *testing.T) {
 	r, _, _ := stable(t)
 	good := r.g.appendMetadata(nil)
@@ -274,7 +288,6 @@ func TestMalformedMetadata(t *testing.T) {
 		"instances":   func(g *group) { g.members[0].instance, g.members[1].instance = "i", "i" },
 		"no session":  func(g *group) { g.members[0].session = 0 },
 		"long":        func(g *group) { g.members[0].session = 25 * time.Hour },
-		"rebalance":   func(g *group) { g.members[0].rebalance = 25 * time.Hour },
 		"long id":     func(g *group) { g.members[0].clientID = string(make([]byte, maxText+1)) },
 		"no protocol": func(g *group) { g.members[0].protocols = nil },
 		"nobody":      func(g *group) { g.members = nil },

@@ -146,10 +146,12 @@ func (st *state) checkExpiry(t *pb.Tenant, group string) (due bool, err error) {
 	}
 
 	last, _ := binary.Varint(value)
+	retention := st.service.cfg.Retention.Milliseconds()
 	err = st.scan(offsetPrefix, t, group, func(_ string, value []byte) error {
 		var o pb.Offset
 		err := proto.Unmarshal(value, &o)
 		last = max(last, o.CommitTime)
+		retention = max(retention, o.Retention)
 		return err
 	})
 
@@ -159,5 +161,5 @@ func (st *state) checkExpiry(t *pb.Tenant, group string) (due bool, err error) {
 	case last == 0: // the age is unknown, so the retention starts now
 		return false, st.leader.Put(st.ctx, []kernel.KV{st.activity(t, group)})
 	}
-	return kernel.ClockAgreed() && st.service.cfg.Now().Sub(time.UnixMilli(last)) >= st.service.cfg.Retention, nil
+	return kernel.ClockAgreed() && st.service.cfg.Now().UnixMilli()-last >= retention, nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
 const (
@@ -41,10 +42,13 @@ type Offset struct {
 	Metadata    string
 	// Copied is set in a listing if a migration has stored the offset. Writes ignore it.
 	Copied bool
+	// RetentionMillis keeps an unused group for that long, if that is longer than Config.Retention. Listings leave it 0.
+	RetentionMillis int64
 }
 
 func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
 	revision := s.cfg.View.State().Revision()
+	storesRetention := s.StoresLongTimes()
 	now := s.cfg.Now().UnixMilli()
 	list := make([]*pb.Offset, len(offsets))
 	for i, o := range offsets {
@@ -57,13 +61,27 @@ func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
 			Revision:    revision,
 			CommitTime:  now,
 		}
+		if storesRetention {
+			list[i].Retention = o.RetentionMillis
+		}
 	}
 	return list
 }
 
 func decodeOffset(m *pb.Offset) Offset {
-	return Offset{kernelpb.TopicID(m.Topic), m.Partition, m.Offset, m.LeaderEpoch, string(m.Metadata), m.Copied}
+	return Offset{
+		Topic:       kernelpb.TopicID(m.Topic),
+		Partition:   m.Partition,
+		Offset:      m.Offset,
+		LeaderEpoch: m.LeaderEpoch,
+		Metadata:    string(m.Metadata),
+		Copied:      m.Copied,
+	}
 }
+
+// StoresLongTimes reports whether the cluster version allows storing the retention of a commit, and a rebalance timeout
+// above 24 hours.
+func (s *Service) StoresLongTimes() bool { return s.cfg.View.State().Version() >= version.V3 }
 
 // groupPrefix returns the start of a group's keys, or of all groups' keys if group is empty. It
 // includes the tenant's creation revision, so that a recreated tenant inherits nothing.

@@ -513,6 +513,7 @@ type Offset struct {
 	Metadata      []byte                 `protobuf:"bytes,5,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	Revision      uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`                        // a catalog revision at which the topic existed
 	Copied        bool                   `protobuf:"varint,7,opt,name=copied,proto3" json:"copied,omitempty"`                            // a migration has stored it
+	Retention     int64                  `protobuf:"varint,8,opt,name=retention,proto3" json:"retention,omitempty"`                      // milliseconds that the client has asked for, or 0; since cluster version 3
 	CommitTime    int64                  `protobuf:"varint,15,opt,name=commit_time,json=commitTime,proto3" json:"commit_time,omitempty"` // Unix milliseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -597,6 +598,13 @@ func (x *Offset) GetCopied() bool {
 	return false
 }
 
+func (x *Offset) GetRetention() int64 {
+	if x != nil {
+		return x.Retention
+	}
+	return 0
+}
+
 func (x *Offset) GetCommitTime() int64 {
 	if x != nil {
 		return x.CommitTime
@@ -642,7 +650,7 @@ const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergrou
 	"clientHost\x12\x18\n" +
 	"\arequest\x18\x05 \x01(\fR\arequest\"-\n" +
 	"\x0fForwardResponse\x12\x1a\n" +
-	"\bresponse\x18\x01 \x01(\fR\bresponse\"\xe8\x01\n" +
+	"\bresponse\x18\x01 \x01(\fR\bresponse\"\x86\x02\n" +
 	"\x06Offset\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
@@ -650,7 +658,8 @@ const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergrou
 	"\fleader_epoch\x18\x04 \x01(\x11R\vleaderEpoch\x12\x1a\n" +
 	"\bmetadata\x18\x05 \x01(\fR\bmetadata\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x16\n" +
-	"\x06copied\x18\a \x01(\bR\x06copied\x12\x1f\n" +
+	"\x06copied\x18\a \x01(\bR\x06copied\x12\x1c\n" +
+	"\tretention\x18\b \x01(\x03R\tretention\x12\x1f\n" +
 	"\vcommit_time\x18\x0f \x01(\x03R\n" +
 	"commitTime2\xc3\x02\n" +
 	"\x0eConsumerGroups\x12O\n" +
