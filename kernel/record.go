@@ -56,14 +56,42 @@ func batchError(err error) error {
 // Errors: CodeCorrupt, CodeNotImplemented (another format version), CodeTooLarge, CodeInvalid.
 func (b Batch) ValidateHeader() error { return batchError(record.ValidateHeader(b)) }
 
-// ValidateRecords checks and summarizes the records, which it decompresses within limits
-// if necessary. Errors are as for ValidateHeader.
-func (b Batch) ValidateRecords() (BatchSummary, error) {
-	sum, err := record.ValidateRecords(b, nil)
-	return sum, batchError(err)
+// ClearUnused returns a producer's batch without the attribute bits and the padding that Kafka ignores. It changes b in
+// place.
+func (b Batch) ClearUnused() Batch { return record.ClearUnused(b) }
+
+// Conform checks and summarizes the records, which it decompresses within limits if necessary. It returns the batch to
+// store, which every consumer can read: b, perhaps changed in place, or rarely a new one. Errors are as for
+// ValidateHeader.
+func (b Batch) Conform() (Batch, BatchSummary, error) {
+	conforming, sum, err := record.Conform(b)
+	return conforming, sum, batchError(err)
 }
 
-// EachRecord calls fn for the records of a batch that passed ValidateRecords, until fn returns
+// Producer returns the ID and epoch of the batch's producer, and the sequence number of the first record. The ID is
+// negative if there is no producer. b need not be valid.
+func (b Batch) Producer() (id int64, epoch int16, sequence int32) {
+	if len(b) < record.HeaderSize {
+		return -1, -1, -1
+	}
+	return record.ProducerID(b), record.ProducerEpoch(b), record.BaseSequence(b)
+}
+
+// FirstSequence says which sequence number a batch may begin with in a partition that knows no earlier batch of its
+// producer. The values are stored in log entries.
+type FirstSequence uint8
+
+// The rules for a first sequence number.
+const (
+	// FirstSequenceDefault demands 0 in a transaction and in an empty partition.
+	FirstSequenceDefault FirstSequence = iota
+	// FirstSequenceAny is for a batch that cannot overtake another. The partition may have forgotten the producer.
+	FirstSequenceAny
+	// FirstSequenceZero demands 0.
+	FirstSequenceZero
+)
+
+// EachRecord calls fn for the records of a batch from Conform, until fn returns
 // false. The view is valid only during the call. Errors are as for ValidateHeader.
 func (b Batch) EachRecord(fn func(*View) bool) error { return b.eachRecord(nil, fn) }
 
@@ -97,7 +125,7 @@ func (b Batch) SetMaxTimestamp(ms int64, logAppendTime bool) {
 	record.SetMaxTimestamp(b, ms, logAppendTime)
 }
 
-// SetTimes makes the header agree with the result of ValidateRecords, in place.
+// SetTimes makes the header agree with the summary from Conform, in place.
 func (b Batch) SetTimes(sum BatchSummary) { record.SetTimes(b, sum) }
 
 // Codec returns how the records are compressed.

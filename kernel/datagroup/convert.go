@@ -47,6 +47,7 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 		size += len(a.Forward[i])
 	}
 
+	msg.FirstSequence = uint32(a.FirstSequence)
 	if t := &a.Transaction; t.Number != 0 {
 		msg.TransactionNumber = t.Number
 		msg.TransactionalId = []byte(t.ID)
@@ -88,7 +89,7 @@ type decodedAppend struct {
 // decode returns an append that aliases msg and is valid until the next call.
 func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Append, error) {
 	a := &d.append
-	*a = Append{Targets: targets, Batch: msg.Batch, More: msg.More}
+	*a = Append{Targets: targets, Batch: msg.Batch, More: msg.More, FirstSequence: kernel.FirstSequence(msg.FirstSequence)}
 	if msg.Record != nil {
 		if err := d.iter.Reset(msg.Record, nil); err != nil || !d.iter.Next() {
 			return nil, kernel.NewError(kernel.CodeCorrupt, "failed to decode a forwarded record: %v", d.iter.Err())

@@ -91,6 +91,8 @@ type Append struct {
 	Batch []byte
 	// Transaction is set if Batch is transactional. There is then one target.
 	Transaction Transaction
+	// FirstSequence applies to a Batch with a producer ID. The leader ignores it before cluster version 3.
+	FirstSequence kernel.FirstSequence
 	// Forward lists the topics whose partitions among the targets keep the Record or Batch for the MQTT subscribers of
 	// their names. The writer must be allowed to publish to those subscribers. The slice is immutable.
 	Forward []kernel.TopicID

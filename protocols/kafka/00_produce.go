@@ -33,7 +33,7 @@ import (
 // v13: topics by ID
 //
 // A batch is stored as received, compressed or not, after it has passed the rules of
-// Kafka's LogValidator. The response is sent after the commit, also with acks=1. With
+// Kafka's LogValidator; kernel.Batch.Conform makes the rare exceptions. The response is sent after the commit, also with acks=1. With
 // acks=0 there is no response, and a failure closes the connection so that the client
 // refreshes its metadata. The request's timeout limits only the wait for a rate quota.
 //
@@ -63,6 +63,8 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 		}
 		for j := range qt.Partitions {
 			qp, rp := &qt.Partitions[j], &rt.Partitions[j]
+			b := producedBatch{topic: t, request: qp, response: rp}
+			b.sequence, b.first = c.produce.arrive(req.Version, qt, qp)
 			if code != 0 {
 				call.countDiscarded(qt.Topic, 1, nil) // an unchecked batch has no reliable record count
 				call.failed(rp, code, denial)
@@ -73,13 +75,13 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 				call.failed(rp, kerr.RequestTimedOut.Code, errOverRate) // all clients retry this code
 				continue
 			}
-			if code, err := call.prepareBatch(req.Version, t.Config, qp.Records, rp); code != 0 {
+			if code, err := call.prepareBatch(req.Version, t.Config, qp, rp); code != 0 {
 				call.countDiscarded(t.Name, 1, err)
 				call.failed(rp, code, err)
 				continue
 			}
 
-			if b := (producedBatch{topic: t, request: qp, response: rp}); b.needsVerification() {
+			if b.needsVerification() {
 				transactional = append(transactional, b)
 			} else {
 				plain = append(plain, b)
@@ -93,6 +95,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	if transactional != nil {
 		c.produceInTransaction(req, call, transactional)
 	}
+	c.produce.limitRefusals()
 	if limited {
 		call.resp.ThrottleMillis = max(call.resp.ThrottleMillis, int32(c.beginMute()/time.Millisecond))
 	}
@@ -127,23 +130,28 @@ func (c *conn) produceTarget(
 }
 
 // prepareBatch verifies that the records of one partition are exactly one batch that the
-// topic accepts, and sets its maximum timestamp.
+// topic accepts, sets its maximum timestamp, and leaves the batch to store in qp.
 func (call *produceCall) prepareBatch(
 	version int16,
 	config kernel.TopicConfig,
-	batch kernel.Batch,
+	qp *kmsg.ProduceRequestTopicPartition,
 	rp *kmsg.ProduceResponseTopicPartition,
 ) (int16, error) {
 	c := call.conn
-	if limit := c.srv.maxBatchBytes(config); len(batch) > limit {
+	if limit := c.srv.maxBatchBytes(config); len(qp.Records) > limit {
 		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)",
-			len(batch), limit, kernel.MaxMessageBytes)
+			len(qp.Records), limit, kernel.MaxMessageBytes)
 	}
 
-	sum, code, err := c.validateBatch(version, batch)
+	batch, sum, code, err := c.validateBatch(version, qp.Records)
 	if code != 0 {
 		return code, err
 	}
+	if len(batch) > batchBytesCeiling {
+		return kerr.MessageTooLarge.Code, fmt.Errorf("batch has %d bytes after recompression, the limit is %d",
+			len(batch), batchBytesCeiling)
+	}
+	qp.Records = batch
 
 	now := kernel.Millis()
 	if rules := newRecordRules(config, now); !rules.allow(sum) {
@@ -191,23 +199,25 @@ func (call *produceCall) refuseRecords(
 	return rules.batchError(sum)
 }
 
-// validateBatch checks the format of a batch and of its records.
-func (c *conn) validateBatch(version int16, batch kernel.Batch) (sum kernel.BatchSummary, code int16, err error) {
-	if err := batch.ValidateHeader(); err != nil {
-		return sum, batchCode(err), err
+// validateBatch checks the format of a batch and of its records, and returns the batch to store.
+func (c *conn) validateBatch(version int16, sent kernel.Batch) (_ kernel.Batch, sum kernel.BatchSummary, code int16, err error) {
+	sent = sent.ClearUnused()
+	if err := sent.ValidateHeader(); err != nil {
+		return nil, sum, batchCode(err), err
 	}
-	if batch.Codec() == kernel.Zstandard && version < 7 {
-		return sum, kerr.UnsupportedCompressionType.Code, nil
+	if sent.Codec() == kernel.Zstandard && version < 7 {
+		return nil, sum, kerr.UnsupportedCompressionType.Code, nil
 	}
-	if !c.beginDecode(batch) {
-		return sum, kerr.UnknownServerError.Code, nil
+	if !c.beginDecode(sent) {
+		return nil, sum, kerr.UnknownServerError.Code, nil
 	}
-	defer c.endDecode(batch)
+	defer c.endDecode(sent)
 
-	if sum, err = batch.ValidateRecords(); err != nil {
-		return sum, batchCode(err), err
+	batch, sum, err := sent.Conform()
+	if err != nil {
+		return nil, sum, batchCode(err), err
 	}
-	return sum, 0, nil
+	return batch, sum, 0, nil
 }
 
 // beginDecode waits until the batch may be decompressed, which bounds the memory of all
@@ -241,18 +251,20 @@ type producer struct {
 	// a later batch could overtake the batch in doubt or leave a gap in the producer's sequence.
 	broken atomic.Bool
 
-	mu    sync.Mutex
-	slots []produceSlot // indexed by the publish's token
-	free  []uint32
+	mu          sync.Mutex
+	slots       []produceSlot // indexed by the publish's token
+	free        []uint32
+	unconfirmed unconfirmedBatches
 }
 
 // produceSlot is one batch in flight.
 type produceSlot struct {
-	call    *produceCall
-	part    *kmsg.ProduceResponseTopicPartition
-	topic   string
-	records int
-	bytes   int
+	call     *produceCall
+	part     *kmsg.ProduceResponseTopicPartition
+	topic    string
+	records  int
+	bytes    int
+	sequence sequenceKey
 }
 
 // produceCall is one Produce request in flight.
@@ -297,6 +309,8 @@ type producedBatch struct {
 	topic    *kernel.Topic
 	request  *kmsg.ProduceRequestTopicPartition
 	response *kmsg.ProduceResponseTopicPartition
+	sequence sequenceKey
+	first    kernel.FirstSequence
 	more     bool // a later batch of the request goes to the same data group
 }
 
@@ -322,15 +336,16 @@ func (p *producer) append(call *produceCall, b producedBatch, txn datagroup.Tran
 		part.LogStartOffset = start
 	}
 	token := p.allocSlot(produceSlot{
-		call:    call,
-		part:    part,
-		topic:   t.Name,
-		records: kernel.Batch(q.Records).Count(),
-		bytes:   len(q.Records),
+		call:     call,
+		part:     part,
+		topic:    t.Name,
+		records:  kernel.Batch(q.Records).Count(),
+		bytes:    len(q.Records),
+		sequence: b.sequence,
 	})
 	call.left.Add(1)
 	if err := p.publish(b, txn, token); err != nil {
-		call.countDiscarded(t.Name, p.freeSlot(token).records, err)
+		call.countDiscarded(t.Name, p.freeSlot(token, false).records, err)
 		call.failed(part, produceCode(err), err)
 		call.release(1)
 	}
@@ -342,7 +357,7 @@ func (p *producer) publish(b producedBatch, txn datagroup.Transaction, token uin
 	if p.broken.Load() {
 		return errAfterUnknownOutcome
 	}
-	opt := publish.BatchOptions{Transaction: txn, More: b.more}
+	opt := publish.BatchOptions{Transaction: txn, FirstSequence: b.first, More: b.more}
 	return p.to.AppendBatch(b.topic, b.request.Partition, b.request.Records, opt, token)
 }
 
@@ -352,7 +367,7 @@ var errAfterUnknownOutcome = kernel.NewError(kernel.CodeUnavailable,
 
 // Completed implements kernel.Completion. It records the result of one batch.
 func (p *producer) Completed(token uint64, res kernel.Result) {
-	s := p.freeSlot(token)
+	s := p.freeSlot(token, res.Err == nil)
 	if kernel.CodeOf(res.Err) == kernel.CodeUnknown && res.Err != nil {
 		p.broken.Store(true)
 		p.conn.finish()
@@ -390,10 +405,13 @@ func (p *producer) allocSlot(s produceSlot) uint64 {
 	return uint64(len(p.slots) - 1)
 }
 
-func (p *producer) freeSlot(token uint64) produceSlot {
+func (p *producer) freeSlot(token uint64, isStored bool) produceSlot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.slots[token]
+	if isStored && s.sequence.isSet { // the partition knows the producer, and keeps its batches in order
+		delete(p.unconfirmed, s.sequence)
+	}
 	p.slots[token] = produceSlot{}
 	p.free = append(p.free, uint32(token))
 	return s

@@ -49,13 +49,14 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 	queries.run(c)
 }
 
-// checkEpoch compares a client's leader epoch with the current one (KIP-320).
+// checkEpoch compares a client's leader epoch with the current one (KIP-320). The epoch 0 counts as unset, like -1.
+// A new partition has that epoch in Kafka, but not here, so a client that leaves the field at 0 would never be served.
 func (s *Server) checkEpoch(t *kernel.Topic, partition, epoch int32) int16 {
 	now := s.leaderEpoch(t, partition)
 	switch {
 	case epoch > now:
 		return kerr.UnknownLeaderEpoch.Code
-	case epoch >= 0 && epoch < now:
+	case epoch > 0 && epoch < now:
 		return kerr.FencedLeaderEpoch.Code
 	default:
 		return 0

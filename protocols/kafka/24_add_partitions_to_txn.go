@@ -17,7 +17,7 @@ import (
 // v2: PRODUCER_FENCED (KIP-588)
 // v3: flexible
 //
-// If a partition is unknown or forbidden, none is added.
+// If a partition is unknown or forbidden, none is added. As in Kafka, a request without partitions begins a transaction.
 
 func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kmsg.AddPartitionsToTxnResponse) {
 	refused := c.authorize(kernel.OpWrite, topology.KindTransaction, req.TransactionalID)
@@ -51,7 +51,7 @@ func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, res
 	}
 
 	code := kerr.OperationNotAttempted.Code
-	if allValid && len(partitions) > 0 {
+	if allValid && refused == 0 {
 		code = transactionCode(c.callCoordinator(func(ctx context.Context) error {
 			_, err := c.client.transactions.AddToTransaction(ctx, req.TransactionalID, transaction.Producer{
 				ID:    req.ProducerID,

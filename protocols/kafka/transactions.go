@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // Any node answers the requests of a transactional producer, because the kernel passes them to the
@@ -63,9 +64,8 @@ func transactionCode(err error, knowsFenced bool) int16 {
 }
 
 func (b producedBatch) producer() transaction.Producer {
-	var header kmsg.RecordBatch
-	_ = header.UnsafeReadFrom(b.request.Records) // the batch is valid
-	return transaction.Producer{ID: header.ProducerID, Epoch: header.ProducerEpoch}
+	id, epoch, _ := kernel.Batch(b.request.Records).Producer()
+	return transaction.Producer{ID: id, Epoch: epoch}
 }
 
 // needsVerification reports whether a batch may be stored only if the coordinator agrees.
@@ -142,13 +142,14 @@ var (
 // fetchStable returns the requested offsets of one group. If the request requires stable offsets, a partition whose
 // offset an open transaction may change gets UNSTABLE_OFFSET_COMMIT instead.
 func (c *conn) fetchStable(req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
-	if !req.RequireStable || !c.client.access.MayDo(kernel.OpDescribe, topology.KindGroup, q.Group) {
+	group := kafkaname.ToGroup(q.Group)
+	if !req.RequireStable || !c.client.access.MayDo(kernel.OpDescribe, topology.KindGroup, group) {
 		return c.fetchGroup(req.Version, q)
 	}
 
 	var pending map[datagroup.Partition]bool
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
-		pending, err = c.client.transactions.PendingOffsets(ctx, q.Group)
+		pending, err = c.client.transactions.PendingOffsets(ctx, group)
 		return err
 	})
 	if err != nil {

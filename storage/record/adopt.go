@@ -3,36 +3,36 @@ package record
 import (
 	"encoding/binary"
 	"fmt"
-	"slices"
 )
 
 // adoptedAttributes are the attribute bits that Adopt keeps.
 const adoptedAttributes = AttrCodecMask | AttrLogAppendTime | AttrDeleteHorizon
 
-// Adopt checks a data batch from the log of another broker, and changes it in place so that it can be stored here.
+// Adopt checks a data batch from the log of another broker, and returns it in the form in which it can be stored here.
+// Like Conform, it may change the batch in place.
 // Adopt removes the producer and all attributes but the codec, the timestamp type and the delete horizon, and calls
 // SetTimes. Unlike a batch from a producer, the batch may have any base offset, and gaps from compaction.
 // The batch must have passed CheckCRC.
-func Adopt(batch []byte) error {
+func Adopt(batch []byte) ([]byte, error) {
 	count, last := Count(batch), LastOffsetDelta(batch)
 	switch {
 	case IsControl(batch):
-		return fmt.Errorf("%w: a control batch", ErrInvalid)
+		return nil, fmt.Errorf("%w: a control batch", ErrInvalid)
 	case count <= 0 || int64(count) > int64(last)+1:
-		return fmt.Errorf("%w: %d records, last offset delta %d", ErrInvalid, count, last)
+		return nil, fmt.Errorf("%w: %d records, last offset delta %d", ErrInvalid, count, last)
 	case BatchCodec(batch) > Zstd:
-		return fmt.Errorf("%w: compression codec %d", ErrInvalid, BatchCodec(batch))
+		return nil, fmt.Errorf("%w: compression codec %d", ErrInvalid, BatchCodec(batch))
 	}
 
-	sum, err := ValidateRecords(batch, nil)
+	batch, sum, err := Conform(batch)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	binary.BigEndian.PutUint16(batch[posAttributes:], uint16(Attributes(batch)&adoptedAttributes))
 	SetTimes(batch, sum)
 	ClearProducer(batch)
-	return nil
+	return batch, nil
 }
 
 // Tail returns a new batch with the records of an adopted batch from an offset on, or nil if there are no such records.
@@ -70,8 +70,5 @@ func Recompress(batch []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-
-	plain := slices.Concat(batch[:HeaderSize], records)
-	binary.BigEndian.PutUint16(plain[posAttributes:], uint16(Attributes(batch)&^AttrCodecMask))
-	return new(Filter).Compress(plain, Lz4) // LZ4 compresses by a ratio of at most 255
+	return withRecords(batch, records, Lz4) // LZ4 compresses by a ratio of at most 255
 }

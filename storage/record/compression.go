@@ -44,7 +44,7 @@ const (
 	// batches of equal records compress extremely well and are harmless.
 	ratioFloor = 4 << 20
 	// zstdWindow limits the window that a zstd frame may request, and so the decoder's
-	// memory. Compression level 19 uses 8 MiB.
+	// memory. Compression level 19 uses 8 MiB. Conform makes the batches of higher levels fit.
 	zstdWindow = 8 << 20
 )
 

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
 const (
@@ -90,6 +91,36 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 	}
 	if n := ready(t, ch, "work"); n != 2 {
 		t.Errorf("%d messages, want 2", n)
+	}
+}
+
+// A publisher that has restarted uses the same delivery tags and message IDs for other messages, and the broker forgets
+// an ID after its window. Neither may cost a confirmed message.
+func TestDeduplicationDropsNothingAfterForgetting(t *testing.T) {
+	b := harness.Start(t)
+	publish := func(id, body string) {
+		conn, ch := b.DialAMQP(t)
+		harness.Must(t, ch.Confirm(false))
+		message := amqp.Publishing{MessageId: "1", Body: []byte(body), Headers: amqp.Table{dedupID: id}}
+		harness.PublishConfirmed(t, ch, "", "work", message)
+		harness.Must(t, conn.Close())
+	}
+	_, ch := b.DialAMQP(t)
+	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-deduplication-window": int32(500)})
+	harness.Must(t, err)
+
+	publish("a", "first run")
+	publish("b", "second run")
+	wait.Equal(t, "messages after the window", 3, func() int {
+		publish("b", "after the window")
+		return ready(t, ch, "work")
+	})
+	publish("c", "last")
+
+	for _, want := range []string{"first run", "second run", "after the window", "last"} {
+		if got := get(t, ch, "work"); string(got.Body) != want {
+			t.Errorf("got %q, want %q", got.Body, want)
+		}
 	}
 }
 

@@ -309,6 +309,7 @@ type Append struct {
 	Forward           [][]byte        `protobuf:"bytes,29,rep,name=forward,proto3" json:"forward,omitempty"` // topic IDs; see datagroup.Append
 	TransactionNumber uint64          `protobuf:"varint,30,opt,name=transaction_number,json=transactionNumber,proto3" json:"transaction_number,omitempty"`
 	TransactionalId   []byte          `protobuf:"bytes,31,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
+	FirstSequence     uint32          `protobuf:"varint,32,opt,name=first_sequence,json=firstSequence,proto3" json:"first_sequence,omitempty"` // a kernel.FirstSequence; it has an effect since cluster version 3
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -418,6 +419,13 @@ func (x *Append) GetTransactionalId() []byte {
 		return x.TransactionalId
 	}
 	return nil
+}
+
+func (x *Append) GetFirstSequence() uint32 {
+	if x != nil {
+		return x.FirstSequence
+	}
+	return 0
 }
 
 type Targets struct {
@@ -2117,7 +2125,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x06client\x18\x02 \x01(\x06R\x06client\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
-	"\aprocess\x18\x05 \x01(\rR\aprocess\"\x85\x03\n" +
+	"\aprocess\x18\x05 \x01(\rR\aprocess\"\xac\x03\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
 	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +
@@ -2129,7 +2137,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05names\x18\b \x01(\fR\x05names\x12\x18\n" +
 	"\aforward\x18\x1d \x03(\fR\aforward\x12-\n" +
 	"\x12transaction_number\x18\x1e \x01(\x04R\x11transactionNumber\x12)\n" +
-	"\x10transactional_id\x18\x1f \x01(\fR\x0ftransactionalId\"o\n" +
+	"\x10transactional_id\x18\x1f \x01(\fR\x0ftransactionalId\x12%\n" +
+	"\x0efirst_sequence\x18  \x01(\rR\rfirstSequence\"o\n" +
 	"\aTargets\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x05R\aindexes\x12\x1a\n" +

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
@@ -250,6 +251,9 @@ func (l *Leader) writeByKind(a *datagroup.Append, r *resolved, done kernel.Compl
 		b := store.EncodedBatch{Raw: a.Batch, ID: a.Key.ID, Transaction: store.Transaction(a.Transaction), More: a.More}
 		if b.ID == (kernel.DedupID{}) && len(a.Forward) == 0 {
 			b.First = r.parts[0]
+		}
+		if a.FirstSequence != kernel.FirstSequenceDefault && l.host.cfg.View.State().Version() >= version.V3 {
+			b.FirstSequence = a.FirstSequence
 		}
 		return l.store.AppendEncoded(set, &b, done, token)
 	}

@@ -41,6 +41,29 @@ func TestRetryIsStoredOnceAfterManyOtherProducers(t *testing.T) {
 	}
 }
 
+func TestForgottenProducerGoesOnOnlyIfItsLeaderAllows(t *testing.T) {
+	g := volatileGroup(t, Limits{})
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	p := newTransactor(t, g, parts[0], 1)
+	p.send(1, 2)
+	p.end(true)
+
+	must(t, g.ForgetProducers(soon(t), time.Now().Add(25*time.Hour)))
+
+	for _, p.rule = range []kernel.FirstSequence{kernel.FirstSequenceDefault, kernel.FirstSequenceZero} {
+		code(t, p.try(3).Err, kernel.CodeSequenceGap)
+	}
+	p.rule = kernel.FirstSequenceAny
+	first := p.try(3)
+	must(t, first.Err)
+	p.sequence--
+	if again := p.try(3); again.Err != nil || again.Offset != first.Offset {
+		t.Errorf("repeated batch: got %+v, want the offset %d", again, first.Offset)
+	}
+	p.sequence++
+	code(t, p.try(4).Err, kernel.CodeSequenceGap)
+}
+
 func TestTenantAtItsLimitForgetsOnlyItsOwnIdleProducers(t *testing.T) {
 	ledger := account.NewLedger()
 	noisy, quiet := ledger.Of("noisy"), ledger.Of("quiet")

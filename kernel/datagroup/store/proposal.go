@@ -133,17 +133,18 @@ type tail struct {
 
 // batch is one record batch of a pending entry.
 type batch struct {
-	builder      record.Builder
-	raw          []byte // a pre-encoded batch, if not empty
-	targets      []PartitionID
-	forward      []PartitionID
-	set          *TargetSet // the set whose further records may be added; nil if none may
-	pendingEntry *pendingEntry
-	index        int32                 // position in the entry
-	key          kernel.IdempotencyKey // idempotency key, if any
-	transaction  Transaction           // of a pre-encoded batch, if any
-	buffer       []byte                // see reserveEntry; nil for most batches
-	kept         int                   // bytes it holds while it waits for reuse
+	builder       record.Builder
+	raw           []byte // a pre-encoded batch, if not empty
+	targets       []PartitionID
+	forward       []PartitionID
+	set           *TargetSet // the set whose further records may be added; nil if none may
+	pendingEntry  *pendingEntry
+	index         int32                 // position in the entry
+	key           kernel.IdempotencyKey // idempotency key, if any
+	transaction   Transaction           // of a pre-encoded batch, if any
+	firstSequence kernel.FirstSequence  // of a pre-encoded batch
+	buffer        []byte                // see reserveEntry; nil for most batches
+	kept          int                   // bytes it holds while it waits for reuse
 
 	attributes int16 // record.AttrExpiring and record.AttrPrioritized
 }
@@ -179,6 +180,7 @@ func (e *pendingEntry) open(set *TargetSet, b *batch) *batch {
 	b.builder.SetAttributes(record.AttrBrokerEncoded)
 	b.attributes = 0
 	b.transaction = Transaction{}
+	b.firstSequence = kernel.FirstSequenceDefault
 	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
 	e.batches = append(e.batches, b)
 	e.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize) + entry.ForwardSectionSize(len(b.forward))
@@ -251,6 +253,7 @@ func (e *pendingEntry) encode(h entry.Header) []byte {
 		if b.transaction.Number != 0 {
 			framing = entry.AppendTransactionSection(framing, &b.transaction)
 		}
+		framing = entry.AppendFirstSequenceSection(framing, b.firstSequence)
 		if len(b.forward) > 0 {
 			framing = entry.AppendForwardSection(framing, b.forward)
 		}

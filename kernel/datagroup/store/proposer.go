@@ -115,7 +115,9 @@ type EncodedBatch struct {
 	// Transaction may be zero. Otherwise the batch has one target, and completes with CodePrecondition if that has ended
 	// the transaction, or has another transaction of the same producer open.
 	Transaction Transaction
-	More        bool // see RecordOptions.More
+	// FirstSequence must be zero before cluster version 3.
+	FirstSequence kernel.FirstSequence
+	More          bool // see RecordOptions.More
 }
 
 // appendBatch adds a pre-encoded batch to the open entry; see Replica.AppendEncoded.
@@ -146,8 +148,9 @@ func (p *proposer) appendBatch(set *TargetSet, e *EncodedBatch, done kernel.Comp
 	b.raw = append(b.raw, raw...)
 	b.key.ID = e.ID
 	b.transaction = e.Transaction
+	b.firstSequence = e.FirstSequence
 	urgent := pending.urgent || !e.More
-	p.added(pending, len(raw)+keySectionSize(&b.key)+b.transaction.SectionSize())
+	p.added(pending, len(raw)+keySectionSize(&b.key)+b.transaction.SectionSize()+entry.FirstSequenceSize)
 	pending.urgent = urgent
 	pending.addCompletion(done, token, b, 0, false)
 	p.unlockAndSchedule(pending)

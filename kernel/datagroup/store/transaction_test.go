@@ -27,6 +27,7 @@ type transactor struct {
 	number   uint64 // of the ongoing transaction
 	key      []byte
 	forward  bool
+	rule     kernel.FirstSequence
 }
 
 func newTransactor(t *testing.T, g *Replica, part PartitionID, id int64) *transactor {
@@ -46,7 +47,9 @@ func (p *transactor) try(values ...uint64) kernel.Result {
 	}
 
 	a := newAnswers()
-	must(p.t, p.g.AppendTransactional(p.part, b.Bytes(), Transaction{ID: fmt.Sprint("txn-", p.id), Number: p.number}, a, 1))
+	txn := Transaction{ID: fmt.Sprint("txn-", p.id), Number: p.number}
+	batch := &EncodedBatch{First: p.part, Raw: b.Bytes(), Transaction: txn, FirstSequence: p.rule}
+	must(p.t, p.g.AppendEncoded(p.g.Targets(p.part), batch, a, 1))
 	res := a.wait(p.t, 1)[1]
 	if res.Err == nil {
 		p.sequence += int32(len(values))

@@ -38,7 +38,7 @@ type logRoute struct {
 }
 
 // ToPartition appends one RecordBatch v2, checked by the caller with
-// kernel.Batch.ValidateRecords, to a partition. The batch is copied. Errors: CodeNotFound (topic
+// kernel.Batch.Conform, to a partition. The batch is copied. Errors: CodeNotFound (topic
 // or partition), CodeAccessRefused.
 func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {
 	return p.AppendBatch(kt, partition, batch, BatchOptions{}, token)
@@ -69,6 +69,8 @@ type BatchOptions struct {
 	// Transaction is zero outside a transaction. MQTT subscribers get the records of a transaction only after its
 	// commit; see forwarder.
 	Transaction datagroup.Transaction
+	// FirstSequence applies to a batch with a producer ID.
+	FirstSequence kernel.FirstSequence
 	// More says that another batch for the same data group follows at once, so that both can share a commit. The caller
 	// must call EndBatches after its last batch.
 	More bool
@@ -112,6 +114,7 @@ func (p *Publisher) AppendBatch(kt *kernel.Topic, partition int32, batch []byte,
 	var done kernel.Completion = p.sink
 	txn := opt.Transaction
 	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: pub.ID}, transaction: txn, forward: to.forward}
+	a.firstSequence = opt.FirstSequence
 	if txn.Number != 0 {
 		a.target = &to.alone
 		a.forward = nil // whether to forward is decided at the transaction's marker

@@ -68,11 +68,11 @@ func isComplete(b []byte) bool {
 }
 
 // add appends the records of a batch that are not below the end of the chunk.
-func (c *chunk) add(batch []byte) (err error) {
-	err = record.Adopt(batch)
+func (c *chunk) add(fetched []byte) error {
+	batch, err := record.Adopt(fetched)
 	if errors.Is(err, record.ErrTooLarge) { // Kafka allows any compression ratio
-		if batch, err = record.Recompress(batch); err == nil {
-			err = record.Adopt(batch)
+		if batch, err = record.Recompress(fetched); err == nil {
+			batch, err = record.Adopt(batch)
 		}
 	}
 	if err != nil {

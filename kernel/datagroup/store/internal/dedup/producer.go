@@ -116,12 +116,13 @@ func (ps *Producers) Admit(part entry.PartitionID, batch []byte, accountOf func(
 
 // Check validates a batch about to be appended at offset end. For a duplicate it returns
 // the original base offset. Otherwise, unless err is set, it records the batch, and the
-// caller must append it. transaction is the number of a transactional batch's transaction, and now
-// is the log time.
+// caller must append it. transaction is the number of a transactional batch's transaction, rule applies
+// if the partition has no earlier batch of the producer, and now is the log time.
 func (ps *Producers) Check(
 	part entry.PartitionID,
 	batch []byte,
 	transaction uint64,
+	rule kernel.FirstSequence,
 	end, now int64,
 ) (base int64, duplicate bool, err error) {
 	ps.mu.Lock()
@@ -140,9 +141,10 @@ func (ps *Producers) Check(
 
 	switch {
 	case p == nil:
-		// An empty partition has no earlier batches (KAFKA-15591), and a transaction must not
-		// commit without its first batch.
-		if first != 0 && (end == 0 || transaction != 0) {
+		// By default, an empty partition has had no earlier batches (KAFKA-15591), and a transaction must not commit
+		// without its first batch.
+		mayHaveForgotten := rule == kernel.FirstSequenceAny || (rule == kernel.FirstSequenceDefault && end > 0 && transaction == 0)
+		if first != 0 && !mayHaveForgotten {
 			return 0, false, errGap
 		}
 		p = ps.add(part, id)
@@ -151,6 +153,7 @@ func (ps *Producers) Check(
 			return 0, false, errGap
 		}
 		p.count = 0
+	case p.count == 0 && rule == kernel.FirstSequenceAny: // a marker may have added a forgotten producer again
 	default:
 		for _, s := range p.batches[:p.count] {
 			if s.first == seq.first && s.last == seq.last {

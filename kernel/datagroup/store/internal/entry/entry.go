@@ -122,6 +122,8 @@ type Section struct {
 	Number    uint64                // transaction
 	Body      []byte                // batch, settlement, command, sender; the ID of a transaction
 	Off       int                   // position of body in the entry
+
+	FirstSequence kernel.FirstSequence // first sequence
 }
 
 // Reader walks the sections of an entry.
@@ -172,6 +174,9 @@ func (r *Reader) Next() bool {
 		return r.Err() == nil
 	case SectionQoS2:
 		r.Key = r.idempotencyKey()
+		return r.Err() == nil
+	case SectionFirstSequence:
+		r.FirstSequence = r.firstSequence()
 		return r.Err() == nil
 	case SectionID:
 		r.Key.ID = r.DedupID()

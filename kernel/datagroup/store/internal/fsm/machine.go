@@ -86,14 +86,17 @@ type Machine struct {
 	numbered    numbered
 	key         kernel.IdempotencyKey // idempotency key of the next batch
 	transaction entry.Section         // of the next batch; its Number is 0 if there is none
-	forward     []PartitionID         // partitions that keep the next batch for MQTT subscribers
-	batches     uint64                // batches of the entry so far
-	dropped     []uint64              // indexes of its duplicate and fenced QoS 2 batches
-	entry       raftgroup.Entry       // entry.Term is the term in which Raft logged it, which may be later
-	body        *log.Body
-	bodyEnd     int      // of the last appended batch in the entry
-	proposal    Proposal // nil unless this process proposed the entry
-	touched     []*Partition
+
+	firstSequence kernel.FirstSequence // of the next batch
+
+	forward  []PartitionID   // partitions that keep the next batch for MQTT subscribers
+	batches  uint64          // batches of the entry so far
+	dropped  []uint64        // indexes of its duplicate and fenced QoS 2 batches
+	entry    raftgroup.Entry // entry.Term is the term in which Raft logged it, which may be later
+	body     *log.Body
+	bodyEnd  int      // of the last appended batch in the entry
+	proposal Proposal // nil unless this process proposed the entry
+	touched  []*Partition
 
 	batchOrder    record.TimeOrder // of the current batch, which is read only once for all its targets
 	hasBatchOrder bool
@@ -242,11 +245,14 @@ func (m *Machine) applySection(s *entry.Section) error {
 		m.key.ID = s.Key.ID
 	case entry.SectionTransaction:
 		m.transaction = entry.Section{Kind: s.Kind, Number: s.Number, Body: s.Body}
+	case entry.SectionFirstSequence:
+		m.firstSequence = s.FirstSequence
 	case entry.SectionForward:
 		m.forward = append(m.forward[:0], s.Targets...)
 	case entry.SectionBatch:
 		err := m.applyBatch(s)
 		m.forward = m.forward[:0]
+		m.firstSequence = kernel.FirstSequenceDefault
 		if m.transaction.Kind != 0 {
 			m.transaction = entry.Section{}
 		}
@@ -317,7 +323,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 		base := p.Log.End()
 		duplicate := false
 		if i == 0 && record.ProducerID(s.Body) >= 0 { // the first target decides for all
-			base, duplicate, res.Err = m.producers.Check(id, s.Body, m.transaction.Number, base, m.time)
+			base, duplicate, res.Err = m.producers.Check(id, s.Body, m.transaction.Number, m.firstSequence, base, m.time)
 			if t := &m.transaction; t.Number != 0 && res.Err == nil && !duplicate {
 				m.addToTransaction(p, base, s.Body, t.Number, t.Body)
 			}
