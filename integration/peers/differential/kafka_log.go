@@ -1,13 +1,18 @@
 package differential
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
@@ -15,6 +20,7 @@ import (
 
 // Attributes of a record batch.
 const (
+	attrCodec         = 0x07
 	attrTransactional = 0x10
 	attrControl       = 0x20
 )
@@ -71,6 +77,11 @@ func (r *kafkaRun) encodeBatch(p *producer, sequence int32, records []kmsg.Recor
 		b.Records = record.AppendTo(b.Records)
 		b.MaxTimestamp = max(b.MaxTimestamp, r.start+record.TimestampDelta64)
 	}
+	return withChecksum(&b)
+}
+
+// withChecksum encodes a batch with its true length and checksum.
+func withChecksum(b *kmsg.RecordBatch) []byte {
 	raw := b.AppendTo(nil)
 	binary.BigEndian.PutUint32(raw[8:], uint32(len(raw)-12))
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli)))
@@ -165,7 +176,7 @@ func (r *kafkaRun) read(partition int32, offset int64, isolation int8) (first km
 }
 
 func (r *kafkaRun) decodeRecords(b *kmsg.RecordBatch, from int64) (list []fetched) {
-	for raw := b.Records; len(raw) > 0 && b.Attributes&attrControl == 0; {
+	for raw := r.decompress(b); len(raw) > 0 && b.Attributes&attrControl == 0; {
 		var record kmsg.Record
 		harness.Must(r.t, record.ReadFrom(raw))
 		size, n := binary.Varint(raw)
@@ -176,6 +187,23 @@ func (r *kafkaRun) decodeRecords(b *kmsg.RecordBatch, from int64) (list []fetche
 		}
 	}
 	return list
+}
+
+// decompress reads what Kafka stores, which includes gzip with padding and zstd with large windows.
+func (r *kafkaRun) decompress(b *kmsg.RecordBatch) (records []byte) {
+	var err error
+	switch codec := kgo.CompressionCodecType(b.Attributes & attrCodec); codec {
+	case kgo.CodecGzip:
+		reader, headerErr := gzip.NewReader(bytes.NewReader(b.Records))
+		harness.Must(r.t, headerErr)
+		records, _ = io.ReadAll(reader) // it fails at padding; missing records make the traces differ
+	case kgo.CodecZstd:
+		records, err = zstd.DecodeTo(nil, b.Records)
+	default:
+		records, err = kgo.DefaultDecompressor().Decompress(b.Records, codec)
+	}
+	harness.Must(r.t, err)
+	return records
 }
 
 func joinFetched(list []fetched) string {
@@ -255,7 +283,7 @@ func (r *kafkaRun) logSequence() {
 	deleting := r.rand.IntN(2) == 0
 	r.steps(
 		r.producePlain, r.fetch, r.fetch,
-		func() { r.produce(p, 1, min(p.sequences[1], oneOf[int32](r, 0, 0, 0, 2))) }, // no gap before the first batch
+		func() { r.produce(p, 1, oneOf[int32](r, 0, 0, 0, 2)) },
 		func() { sent = append(sent, r.produce(p, 0, 0)) },
 		func() {
 			if len(sent) > 0 {

@@ -24,7 +24,7 @@ const (
 	kafkaTimeout    = 2 * time.Minute
 )
 
-// kafkaSequences holds the kinds of sequence. A seed selects one.
+// kafkaSequences holds the kinds of sequence. A seed selects one. The careless kind has the most choices, and so the most seeds.
 var kafkaSequences = []struct {
 	name string
 	run  func(*kafkaRun)
@@ -36,6 +36,9 @@ var kafkaSequences = []struct {
 	{"share", (*kafkaRun).shareSequence},
 	{"compaction", (*kafkaRun).compactionSequence},
 	{"admin", (*kafkaRun).adminSequence},
+	{"careless", (*kafkaRun).carelessSequence},
+	{"careless", (*kafkaRun).carelessSequence},
+	{"careless", (*kafkaRun).carelessSequence},
 }
 
 // kafkaRun is one run of a sequence against one broker. Its choices depend only on the seed and on

@@ -3,6 +3,7 @@ package differential
 import (
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,6 +36,9 @@ func TestSequencesMatchKafka(t *testing.T) {
 		config := harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: 1, Properties: kafkaProperties, JVM: harness.SmallJVM}
 		kafka = harness.StartKafkaCluster(t, config).Nodes[0].Kafka
 	}
+
+	// A request that leaves its producer ID at 0 must name no producer of a sequence.
+	newKafkaRun(t, kafka, 0).initProducer(&producer{}, false)
 
 	trivium := harness.Start(t).Kafka
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
@@ -96,6 +100,25 @@ func TestKafkaRules(t *testing.T) {
 			r.note("delete config -> %s",
 				r.alterConfig(kmsg.ConfigResourceTypeTopic, r.name, kmsg.IncrementalAlterConfigOpDelete, "unknown", ""))
 			r.expect(noError)
+		},
+		"AddingNoPartitionBeginsATransaction": func(r *kafkaRun, a, _ *producer) {
+			a.older = true
+			r.request(&kmsg.AddPartitionsToTxnRequest{TransactionalID: *a.transactionalID, ProducerID: a.id, ProducerEpoch: a.epoch})
+			r.endTransaction(a, true)
+			r.expect("OK, OK CompleteCommit[]")
+		},
+		"TransactionalProducerThatSendsTheID0IsFenced": func(r *kafkaRun, a, _ *producer) {
+			a.id, a.epoch = 0, 0
+			r.initProducer(a, true)
+			r.expect("PRODUCER_FENCED")
+		},
+		"BatchIsStoredIfKafkasConsumerReadsIt": func(r *kafkaRun, _, _ *producer) {
+			unreadable := []string{"legacy lz4", "two lz4 frames", "linked lz4 blocks", "lz4 without an end", "zstd beyond level 22"}
+			for form := range batchForms {
+				r.produceInForm(form)
+				r.expect(fmt.Sprint("stored=", !slices.Contains(unreadable, form)))
+			}
+			r.noteStored()
 		},
 		"CommitToMissingGroupIsNotFound": func(r *kafkaRun, _, _ *producer) {
 			r.commit("member", 1, 0, 1)
