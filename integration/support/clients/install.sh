@@ -21,6 +21,7 @@ want mosquitto sh -c 'command -v mosquitto || test -x /usr/sbin/mosquitto' # the
 want prometheus command -v promtool # scrapes a broker and tests the alert rules
 want python3-pika /usr/bin/python3 -c 'import pika'
 want python3-aio-pika /usr/bin/python3 -c 'import aio_pika'
+want python3-amqp /usr/bin/python3 -c 'import amqp'
 want python3-celery /usr/bin/python3 -c 'import celery'
 want python3-flask /usr/bin/python3 -c 'import flask' # receives the webhook of the guide
 want python3-confluent-kafka /usr/bin/python3 -c 'import confluent_kafka'
@@ -54,7 +55,7 @@ if ! command -v minio >/dev/null 2>&1 && [ ! -x "$minio/bin/minio" ]; then
 fi
 
 if command -v npm >/dev/null 2>&1; then
-	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] && [ -d node_modules/rhea ] && [ -d node_modules/amqp-connection-manager ] && [ -d node_modules/@stomp/stompjs ] ||
+	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] && [ -d node_modules/rhea ] && [ -d node_modules/amqp-connection-manager ] && [ -d node_modules/@stomp/stompjs ] && [ -d node_modules/@platformatic/kafka ] ||
 		npm install --silent --no-audit --no-fund || echo "clients: npm install failed" >&2
 fi
 exit 0

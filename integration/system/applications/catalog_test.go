@@ -50,6 +50,7 @@ var applications = []application{
 	{name: "pika", command: "pika_worker.py", jobs: quorumQueue, reports: unconfirmed},
 	{name: "aio-pika", command: "aio_pika_worker.py", jobs: quorumQueue, reports: confirmed},
 	{name: "celery", command: "celery_worker.py", jobs: celeryQueue},
+	{name: "py-amqp", command: "py_amqp_worker.py", jobs: quorumQueue, reports: confirmed},
 	{name: "amqp091-go", command: goWorker, jobs: quorumQueue, reports: unconfirmed},
 	{name: "connection-manager", command: "connection_manager_worker.js", jobs: quorumQueue, reports: confirmed},
 	{name: "rhea", command: "rhea_worker.js", jobs: quorumQueue, reports: confirmed},
@@ -76,6 +77,7 @@ var applications = []application{
 	{name: "kafka-java", command: "KafkaWorker.java", jobs: kafkaTopic, reports: confirmed},
 	{name: "librdkafka", command: "librdkafka_worker.py", jobs: kafkaTopic, reports: confirmed},
 	{name: "kafkajs", command: "kafkajs_worker.js", jobs: kafkaTopic, reports: confirmed},
+	{name: "platformatic", command: "platformatic_worker.js", jobs: kafkaTopic, reports: confirmed},
 }
 
 // excuse lets an application fail checks that it also fails on RabbitMQ or Kafka. A run on the peer verifies that.
