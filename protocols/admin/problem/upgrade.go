@@ -20,6 +20,10 @@ var waitingRules = map[version.Number][]string{
 		"an expired message of a queue with order by key is dropped if the target of its dead letter is full",
 		"Kafka consumers get x-deduplication-id under that name, so a message with a copy of it may be dropped",
 	},
+	version.V3: {
+		"a transactional Kafka producer can fail in a partition to which it has not written for a day",
+		"the retention time of a Kafka commit is ignored, and a max.poll.interval.ms above 24 hours is lowered at a failover",
+	},
 }
 
 // ofUpgrade warns while the cluster version is below this program's, because some safe defaults then do not apply.
