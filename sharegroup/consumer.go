@@ -187,13 +187,14 @@ func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
 		g.deactivate(c)
 	}
 
-	delete(g.byID, id)
 	for _, w := range g.windows {
 		n += w.ReleaseAll(id, counted)
 	}
+	delete(g.byID, id)
 
 	g.throttle.consumers = nil
 	g.throttle.prune(c.client())
+	g.forgetAllowance(c.client())
 	g.elect()
 	if len(g.byID) == 0 {
 		g.Exact()

@@ -91,7 +91,7 @@
 //	consumer event       g.Join, g.Grant, g.Stop, g.Leave
 //	ack                  g.Settle
 //	hole in a read       w.Hole
-//	TTL or length limit  w.EvictOldest, w.EvictHead
+//	TTL or length limit  w.EvictOldest, w.EvictHead, w.EvictKept
 //	consumer timeout     g.Overdue, periodically
 //	timer                g.Expire at g.NextDeadline; w.Decay every second while w.Ahead
 //	graceful shutdown    g.Exact, and no Pump afterwards

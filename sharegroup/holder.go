@@ -159,6 +159,7 @@ func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 
 	if r, _ := f.waiting.get(offset); r.due != 0 || r.withheld { // the delivery continues, so nothing is retried
 		w.endWait(offset, r)
+		defer w.wake() // it may have blocked later records
 	}
 	w.rankUnknown(offset)
 

@@ -8,6 +8,8 @@ package sharegroup
 // record became due, and those that were ready when a kept record last failed. For example, if 1,000 kept records are
 // due and 50 new ones arrive, the 50 follow the next failure. If the kept records succeed, because an outage has ended,
 // they follow each other without a pause, also in a queue that is never empty.
+//
+// A single active consumer is the exception; see kept_order.go.
 
 // The delays of a kept record, in milliseconds.
 const (
@@ -30,6 +32,8 @@ type keptRecords struct {
 	refused []heapEntry
 	// failedAt is the log end at the latest failure of a kept record.
 	failedAt int64
+	// blocking has the records that no later one may pass; see kept_order.go.
+	blocking offsetMap[struct{}]
 }
 
 // keeps reports whether a record that failed this often is kept, unless it becomes a dead letter.
@@ -47,11 +51,12 @@ func (f *inFlight) isKept(offset int64) bool {
 	return ok
 }
 
-// forgetKept takes settled offsets out of the kept records.
+// forgetKept takes settled or evicted offsets out of the kept records.
 func (f *inFlight) forgetKept(first, last int64) {
 	if f.kept.offsets.len > 0 {
 		f.kept.offsets.remove(first, last, nil)
 	}
+	f.unblock(first, last)
 }
 
 // keep delays a record that has just failed, and is over the limit. due is a retry time that the consumer has chosen, or 0.
@@ -116,6 +121,32 @@ func (w *Window) hasDeliveredBelow(offset int64) bool {
 	// The records that wait for their keys may be waiting for a kept record, and then no further key is read.
 	isLookAheadFull := f.waiting.forKey() >= LookAhead
 	return w.Unread() >= min(offset, f.end) || (isLookAheadFull && f.rankedCount() == 0)
+}
+
+// EvictKept evicts the oldest kept record at or above an offset that is available or waiting, as EvictOldest does. It
+// returns the record's offset, and false if there is none.
+func (w *Window) EvictKept(from int64, why Reason) (offset int64, ok bool) {
+	f := w.inFlight
+	if f == nil {
+		return 0, false
+	}
+
+	e, ok := f.kept.offsets.from(from)
+	for ok && !w.IsAvailable(e.offset) {
+		e, ok = f.kept.offsets.from(e.offset + 1)
+	}
+	if !ok {
+		return 0, false
+	}
+
+	if e.offset < f.next {
+		w.evictPassed(e.offset, why)
+	} else {
+		w.evictAhead(Span{e.offset, e.offset}, why)
+	}
+	f.forgetKept(e.offset, e.offset)
+	w.wake()
+	return e.offset, true
 }
 
 // IsKept reports whether a record is unsettled and kept; see Limit.Keeps. It is false if the window does not lead.

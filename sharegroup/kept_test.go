@@ -68,10 +68,10 @@ func TestDelayOfAKeptRecordDoublesUpToAnHour(t *testing.T) {
 func TestKeptRecordsStarveNoOthers(t *testing.T) {
 	const poison, healthy = 200, 50
 	for name, p := range map[string]Policy{
-		"plain":         {},
-		"priorities":    {Levels: 32, RequeuedFirst: true},
-		"order by key":  {OrderBy: "key"},
-		"single active": {SingleActive: true},
+		"plain":                            {},
+		"priorities":                       {Levels: 32, RequeuedFirst: true},
+		"order by key":                     {OrderBy: "key"},
+		"single active with a retry delay": {SingleActive: true, Retry: RetryPolicy{Failed: true, Min: 1}},
 	} {
 		for _, failsOver := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", failover ", failsOver), func(t *testing.T) {
@@ -79,14 +79,14 @@ func TestKeptRecordsStarveNoOthers(t *testing.T) {
 				k := newKeyedGroup(t, p, make([]Key, poison))
 				id := join(t, k.g, Options{}, 0)
 				for range poison {
-					k.workOne(id, always(Nack))
+					k.workOne(id, always(Return))
 				}
 				if failsOver {
 					k.failOver()
 					id = join(t, k.g, Options{}, 0)
 				}
 				k.now += longestKeptDelay
-				k.workOne(id, always(Nack))
+				k.workOne(id, always(Return))
 
 				k.publish(healthy)
 				failures := 0
@@ -94,7 +94,7 @@ func TestKeptRecordsStarveNoOthers(t *testing.T) {
 					k.workOne(id, func(offset int64) Outcome {
 						if offset < poison {
 							failures++
-							return Nack
+							return Return
 						}
 						done++
 						return Accept
@@ -212,6 +212,9 @@ func TestLoggedDeathOutlastsTheLeaderAndThePolicy(t *testing.T) {
 	k.failOver()
 	join(t, k.g, Options{}, 10)
 
+	if state := k.leaders[0].State(1); state != RecordUnacked {
+		t.Errorf("the dead record is %s, want %s", state, RecordUnacked)
+	}
 	k.want("0r 3r ")
 	if got := slices.Collect(k.leaders[0].Deaths()); !slices.Equal(got, []Death{death}) {
 		t.Errorf("got the deaths %+v, want %+v", got, death)
@@ -221,5 +224,50 @@ func TestLoggedDeathOutlastsTheLeaderAndThePolicy(t *testing.T) {
 	k.want("2r ")
 	if version := k.followers[0].AppendTo(nil)[0]; version != baseVersion {
 		t.Errorf("a snapshot without deaths has version %d, want %d", version, baseVersion)
+	}
+}
+
+func TestLoggedRejectionFreesItsKey(t *testing.T) {
+	k := newKeyedGroup(t, Policy{DeadLetter: true, OrderBy: "key"}, []Key{1, 1, 1})
+	id := join(t, k.g, Options{}, 10)
+	k.want("0 ")
+	mustSettle(t, k.leaders[0], id, 0, 0, Reject)
+	k.leaders[0].LogDeath(Death{Offset: 0, Reason: Rejected})
+	k.want("")
+
+	k.commit()
+	k.want("1 ")
+	k.commit()
+	k.failOver()
+	join(t, k.g, Options{}, 10)
+	k.want("1r ")
+}
+
+func TestOldestKeptRecordIsEvictedUnlessItIsHeld(t *testing.T) {
+	for _, failsOver := range []bool{false, true} {
+		k := newKeyedGroup(t, Policy{Limit: keepAtOnce}, make([]Key, 5))
+		id := join(t, k.g, Options{Unthrottled: true}, 4)
+		k.want("0 1 2 3 ")
+		mustSettle(t, k.leaders[0], id, 1, 3, Nack)
+		k.commit()
+		if failsOver {
+			k.failOver()
+			id = join(t, k.g, Options{}, 0)
+		}
+		w := k.leaders[0]
+		if !w.Reacquire(id, 1) {
+			t.Fatal("failed to take a kept record back")
+		}
+
+		var evicted []int64
+		for offset, ok := w.EvictKept(0, MaxLen); ok; offset, ok = w.EvictKept(0, MaxLen) {
+			evicted = append(evicted, offset)
+		}
+		k.commit()
+
+		if !slices.Equal(evicted, []int64{2, 3}) || w.Unsettled(5) != 3 || w.Delayed() != 0 || w.Check() != nil {
+			t.Errorf("failover: %t; got %v evicted, %d unsettled, %d delayed and the check %v; want [2 3], 3, 0 and nil",
+				failsOver, evicted, w.Unsettled(5), w.Delayed(), w.Check())
+		}
 	}
 }

@@ -17,7 +17,7 @@ const (
 
 // keyOrder lets one record per key be delivered at a time. It keeps a list of the unsettled records
 // of each key, in all windows of a group, of which only the first is available. A record leaves its
-// list when its settlement or its logged expiry is applied, so no later leader can deliver it after its successor.
+// list when its settlement or its death is applied (see freesKey), so no later leader can deliver it after its successor.
 //
 // It is in-flight state: the caller passes each record's key to AddKey, again in every term.
 type keyOrder struct {
@@ -123,7 +123,7 @@ func (w *Window) AddKey(key Key, level int) {
 
 	f := w.inFlight
 	f.keys.end = offset + 1
-	if key != NoKey && !w.isLoggedAsExpired(offset) {
+	if key != NoKey && !w.freesKey(offset) {
 		f.keys.nodes.set(offset, f.keys.order.add(w, offset, key))
 	}
 	if r, ok := w.extractAvailable(offset); ok {

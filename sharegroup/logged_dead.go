@@ -52,17 +52,24 @@ func (w *Window) applyDeaths(list []Death) {
 		if old, _ := w.deaths.get(d.Offset); d.code() > old && !w.Settled(d.Offset) {
 			w.deaths.set(d.Offset, d.code())
 		}
-		if w.inFlight != nil && w.isLoggedAsExpired(d.Offset) {
+		if w.inFlight == nil {
+			continue
+		}
+
+		w.inFlight.unblock(d.Offset, d.Offset)
+		if w.freesKey(d.Offset) {
 			w.inFlight.releaseKeys(d.Offset, d.Offset)
 		}
 	}
 }
 
-// isLoggedAsExpired reports whether no leader will deliver a record, because it has expired. Such a record holds back
-// no later one with its key. Those would otherwise expire too while its dead letter waits.
-func (w *Window) isLoggedAsExpired(offset int64) bool {
+// freesKey reports whether a record holds back no later one with its key, because its death is logged and no leader will
+// deliver it. The exception is Death.AtLeastOnce, under which the next record follows only the stored dead letter. An expired
+// record frees its key even then, or the later ones would expire too.
+func (w *Window) freesKey(offset int64) bool {
 	code, isDead := w.deaths.get(offset)
-	return isDead && deathOf(offset, code).Reason == Expired
+	d := deathOf(offset, code)
+	return isDead && (d.Reason == Expired || !d.AtLeastOnce)
 }
 
 // resumeDeaths keeps a new leader from delivering the records that are logged as dead; see evict_from.go for the sets.

@@ -35,7 +35,7 @@ func (g *Group) Reclaim(id ConsumerID, partition int32, offset int64) bool {
 	if w == nil || c == nil || offset >= w.inFlight.inherited {
 		return false
 	}
-	next, _ := w.limits(offset, c.batch)
+	next, _ := g.limits(w, offset, c)
 	if !w.reacquire(id, offset, false) {
 		return false
 	}

@@ -55,10 +55,10 @@ func (w *Window) State(offset int64) RecordState {
 			return RecordReady
 		}
 	}
-	if offset >= inFlight.next {
+	if offset >= inFlight.next && !inFlight.dying.contains(offset) {
 		return RecordReady
 	}
 
-	// The record was read and is in none of the structures, so its settlement or its dead letter is under way.
+	// The record is dead, or was read and is in none of the structures, so its settlement or its dead letter is under way.
 	return RecordUnacked
 }

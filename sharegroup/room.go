@@ -92,7 +92,7 @@ func (g *Group) SetBorrowing(id ConsumerID) {
 // Room returns how many records the consumers are about to take without settling any: their credit and the rest of
 // their capacity. The result is no more than most.
 func (g *Group) Room(most int64) int64 {
-	if g.policy.Paused {
+	if g.policy.Paused || g.isStalled() {
 		return 0
 	}
 

@@ -32,7 +32,8 @@ func (l Limit) batchLimit(failed uint16) int {
 //
 // A record is suspect if it has a batch limit. A client that holds a suspect record holds no more
 // suspects than that limit. Other records pass the suspects that must wait, except under
-// Policy.SingleActive, which promises their order; see withhold.go.
+// Policy.SingleActive, which promises their order; see withhold.go. A client that accepts suspects may hold more of them;
+// see allowance.go.
 //
 // For a consumer with Options.Batch, the batch limit of any record limits the size of the fetch instead, as in Kafka.
 // Such a client may send its acks only after the next fetch has returned. The throttle therefore waits for those acks
@@ -43,6 +44,8 @@ type throttle struct {
 	paused    []*consumer             // consumers that were taken out of their rings until the next Pump
 	stopped   bool                    // in this step, a consumer was refused a suspect that later records may pass
 	passing   bool                    // see passSuspects
+
+	allowances allowances
 }
 
 // client identifies the consumers that die together: those of one connection, or else one
@@ -74,6 +77,8 @@ type suspect struct {
 	offset int64
 	holder ConsumerID
 	limit  int
+	// isAllowed says that the client's allowance applies to it.
+	isAllowed bool
 }
 
 // BeginFetch starts a new batch for a consumer with Options.Batch.
@@ -102,7 +107,7 @@ func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int
 			most = 1 // each record has its own limits
 			head, _ := w.Head()
 			var inFetch int
-			next, inFetch = w.limits(head, c.batch)
+			next, inFetch = g.limits(w, head, c)
 			fetchLimit = min(fetchLimit, inFetch)
 		}
 
@@ -145,7 +150,11 @@ func (g *Group) throttleRoom(c *consumer, next suspect) int {
 
 	limit := next.limit
 	held := g.throttle.prune(c.client())
+	allowance := g.throttle.allowances.of(c.client())
 	for _, s := range held {
+		if s.isAllowed {
+			s.limit = max(s.limit, allowance) // the allowance may have grown since the delivery
+		}
 		limit = min(limit, s.limit)
 	}
 
@@ -163,7 +172,7 @@ func (g *Group) reacquireThrottled(w *Window, c *consumer, offset int64) bool {
 	if c.throttle.exempt || !g.policy.Limit.Enabled {
 		return w.Reacquire(c.Consumer, offset)
 	}
-	next, _ := w.limits(offset, c.batch)
+	next, _ := g.limits(w, offset, c)
 	if g.throttleRoom(c, next) <= 0 || !w.Reacquire(c.Consumer, offset) {
 		return false
 	}
@@ -229,22 +238,26 @@ func (w *Window) hasFailedRecords() bool {
 	return w.inFlight.requeuedCount > 0 || w.Unread() < w.inFlight.failedBelow
 }
 
-// limits returns the two limits of an available record. next.limit limits the records that the client may hold with it,
-// and inFetch limits the size of the fetch. batch is the consumer's Options.Batch.
-func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
+// limits returns the two limits of an available record for a consumer. next.limit limits the records that the client may
+// hold with it, and inFetch limits the size of the fetch.
+func (g *Group) limits(w *Window, offset int64, c *consumer) (next suspect, inFetch int) {
 	failed := w.failed[offset]
 	if p, i := w.inFlight.pages.find(offset), offset&pageMask; p != nil && p.requeued&(1<<i) != 0 {
 		failed = p.slots[i].failed
 	} else if r, waits := w.inFlight.waiting.get(offset); waits {
 		failed = r.failed
 	}
-	limit := w.inFlight.policy.Limit.batchLimit(failed)
-	next = suspect{window: w, offset: offset, limit: limit}
-	if batch && limit > 1 {
-		next.limit = unlimited
+
+	limit, isAllowed := g.policy.Limit.batchLimit(failed), g.policy.allows(failed)
+	if isAllowed {
+		limit = max(limit, g.throttle.allowances.of(c.client()))
 	}
-	if !batch {
+	next = suspect{window: w, offset: offset, limit: limit, isAllowed: isAllowed}
+	if !c.batch {
 		return next, unlimited
+	}
+	if limit > 1 {
+		next.limit = unlimited
 	}
 	return next, limit
 }

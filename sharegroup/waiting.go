@@ -43,6 +43,9 @@ func (f *inFlight) addWaiting(offset int64, r waitingRecord) {
 	if r.due != 0 {
 		f.waiting.delayed++
 		f.schedule(offset, r.due)
+		if f.isKept(offset) {
+			f.blockIfOrdered(offset)
+		}
 	}
 	if offset >= f.next {
 		f.waiting.ahead++
@@ -64,6 +67,7 @@ func (f *inFlight) removeWaiting(first, last int64, fn func(int64, waitingRecord
 		}
 		if r.due != 0 {
 			f.waiting.delayed--
+			f.unblock(offset, offset)
 		}
 		if offset >= f.next {
 			f.waiting.ahead--
@@ -146,10 +150,11 @@ func (w *Window) Waiting() int64 {
 }
 
 // Deliverable returns how many of the Ready records neither are withheld nor wait for their keys. Records whose keys are
-// not known yet count as long as fewer than LookAhead records wait for theirs.
+// not known yet count as long as fewer than LookAhead records wait for theirs. It is 0 while a kept record blocks the next
+// delivery.
 func (w *Window) Deliverable() int64 {
 	f := w.inFlight
-	if f == nil {
+	if f == nil || w.headIsBlocked() {
 		return 0
 	}
 	n := int64(f.requeuedCount) + f.rankedCount()

@@ -34,6 +34,9 @@ type host interface {
 	locked(deadline int64)                   // a record was locked until deadline
 	moved()                                  // a seek was applied
 	refund(consumer ConsumerID, records int) // delivered offsets had no records; return the credit
+
+	acceptedSuspects(consumer ConsumerID, records int) // see allowance.go
+	failed(consumer ConsumerID)                        // a delivery has failed
 }
 
 // New returns a window that does not lead and whose first record is start.
