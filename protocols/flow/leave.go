@@ -6,15 +6,10 @@ import (
 	"sync"
 )
 
-const (
-	// sharedLeaves is how many consumers may leave their share groups concurrently on a node, in addition to one for each
-	// connection. Each needs a goroutine, whose memory is charged to no tenant. The limit is for the whole node because
-	// many clients may disconnect at once.
-	sharedLeaves = 512
-	// maxOrderedLeaves is the most consumers of one topic that leave one after another. Keeping the order of more would
-	// delay their messages by too many round trips.
-	maxOrderedLeaves = 16
-)
+// sharedLeaves is how many consumers may leave their share groups concurrently on a node, in addition to one for each
+// connection. Each needs a goroutine, whose memory is charged to no tenant. The limit is for the whole node because many
+// clients may disconnect at once.
+const sharedLeaves = 512
 
 // leaveSlots is a counting semaphore for consumers that are leaving. A send acquires a slot, and a receive releases it.
 type leaveSlots chan struct{}
@@ -44,8 +39,8 @@ func (l *Leaver) Hold(offset int64) {
 // of them, so that none gets what another requeues, and does not hold the lock of the Outbox.
 //
 // Each consumer waits for its queue's leader, and often for the deletion of its queue, so they leave concurrently. Those
-// with unsettled deliveries go first. Among those of one topic, the one with the oldest delivery goes first, so that the
-// messages are redelivered in order.
+// with unsettled deliveries go first. Those of one topic leave one after another, beginning with the oldest delivery, so that
+// the messages are redelivered in order.
 func LeaveAll(consumers []Leaver) { nodeLeaveSlots.leaveAll(consumers) }
 
 // leaveAll implements LeaveAll, and limits its concurrency with the semaphore s.
@@ -62,11 +57,7 @@ func (s leaveSlots) leaveAll(consumers []Leaver) {
 
 	for _, holders := range byTopic {
 		slices.SortFunc(holders, func(a, b Leaver) int { return cmp.Compare(a.Oldest, b.Oldest) })
-		if len(holders) <= maxOrderedLeaves {
-			holding = append(holding, holders)
-		} else {
-			holding = slices.AppendSeq(holding, slices.Chunk(holders, 1))
-		}
+		holding = append(holding, holders)
 	}
 
 	s.leaveConcurrently(holding)

@@ -1,6 +1,7 @@
 package flow
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"sync"
@@ -13,7 +14,6 @@ import (
 func TestConsumersLeaveTogether(t *testing.T) {
 	for name, shape := range map[string]func(int) Leaver{
 		"idle":                   func(int) Leaver { return Leaver{} },
-		"holders of one queue":   func(i int) Leaver { return Leaver{Holds: true, Topic: "jobs", Oldest: int64(i)} },
 		"holders of many queues": func(i int) Leaver { return Leaver{Holds: true, Topic: strconv.Itoa(i)} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -87,5 +87,20 @@ func TestOldestDeliveryIsRequeuedFirstAndIdleConsumersLeaveLast(t *testing.T) {
 
 	if want := []string{"first", "second", "third", "idle"}; !slices.Equal(order, want) {
 		t.Errorf("order: got %v, want %v", order, want)
+	}
+}
+
+func TestAnyNumberOfHoldersOfOneQueueLeavesInOrder(t *testing.T) {
+	const holders = 2000
+	var order []int
+	var consumers []Leaver
+	for _, i := range rand.Perm(holders) {
+		consumers = append(consumers, Leaver{Holds: true, Topic: "jobs", Oldest: int64(i), Leave: func() { order = append(order, i) }})
+	}
+
+	LeaveAll(consumers)
+
+	if len(order) != holders || !slices.IsSorted(order) {
+		t.Errorf("got %d consumers gone, in order: %t; want %d in order", len(order), slices.IsSorted(order), holders)
 	}
 }
