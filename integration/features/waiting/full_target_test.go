@@ -1,6 +1,8 @@
 package waiting
 
 import (
+	"maps"
+	"net/http"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -86,16 +88,79 @@ func TestDueMessagesIgnoreTheLengthLimit(t *testing.T) {
 	})
 }
 
-func TestRejectedMessagesDoNotWaitByDefault(t *testing.T) {
+func deadLettersTo(queue string, more amqp.Table) amqp.Table {
+	arguments := amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+	maps.Copy(arguments, more)
+	return arguments
+}
+
+func TestDeadLettersWaitForRoomUnlessALimitHasShedThem(t *testing.T) {
 	onOneNodeAndThree(t, func(t *testing.T, s *site) {
-		s.declare("failed", roomForTen)
-		s.declare("jobs", amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"})
-		s.publish("", "jobs", 100, nil)
+		for queue, arguments := range map[string]amqp.Table{
+			"rejected": nil,
+			"failed":   quorum(amqp.Table{"x-delivery-limit": 0}),
+			"shed":     {"x-max-length": 0},
+		} {
+			s.declare(queue+".dead", roomForTen)
+			s.declare(queue, deadLettersTo(queue+".dead", arguments))
+			s.publish("", queue, 100, nil)
+		}
 
-		s.reject("jobs", 100)
+		s.reject("rejected", 100)
+		failures := 0
+		s.work("failed", 100, func(d amqp.Delivery) bool {
+			harness.Must(t, d.Reject(true))
+			failures++
+			return failures < 100
+		})
 
-		s.await("jobs", backlog{})
+		s.await("shed", backlog{})
 		wait.Equal(t, "the discards", 90, func() int { return s.discards("dead_letter_failed") })
+		for _, queue := range []string{"rejected", "failed"} {
+			s.await(queue+".dead", backlog{Ready: 10})
+			s.await(queue, backlog{Unacked: 90})
+		}
+		for _, queue := range []string{"rejected", "failed"} {
+			s.changeLeader(queue)
+			s.await(queue, backlog{Unacked: 90})
+			s.drain(queue+".dead", 100)
+			s.await(queue, backlog{})
+		}
+	})
+}
+
+func TestWaitingDeadLetterHarmsNoLiveMessage(t *testing.T) {
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		s.declare("dead", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+		limits := amqp.Table{"x-order-by": "key", "x-max-length": 10, "x-max-length-bytes": 10, "x-overflow": "reject-publish"}
+		s.declare("jobs", deadLettersTo("dead", limits))
+		key := amqp.Table{"x-kafka-key": "device"}
+
+		s.publish("", "jobs", 10, key)
+		s.reject("jobs", 10)
+		s.await("jobs", backlog{Unacked: 10})
+		s.changeLeader("jobs")
+		s.publish("", "jobs", 10, key)
+
+		s.drain("jobs", 10)
+		s.await("jobs", backlog{Unacked: 10})
+	})
+}
+
+func TestQueueExpiresOnlyAfterItsWaitingDeadLetters(t *testing.T) {
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		isGone := func(queue string) func() bool {
+			return func() bool { return s.node.API().Status(t, http.MethodGet, "queues/%2F/"+queue) == http.StatusNotFound }
+		}
+		s.declare("work", roomForTen)
+		s.declare("retries", deadLettersTo("work", amqp.Table{"x-message-ttl": 10, "x-expires": 2000}))
+		s.publish("", "retries", 100, nil)
+		s.declare("clock", amqp.Table{"x-expires": 3000})
+
+		wait.For(t, "the expiry of a later queue", isGone("clock"))
+		s.drain("work", 100)
+
+		wait.For(t, "the expiry", isGone("retries"))
 	})
 }
 
