@@ -8,8 +8,8 @@ type Result struct {
 	// Err is nil when every durable target has the record on a majority of
 	// replicas, fsynced. CodeUnknown means it may or may not be there.
 	Err error
-	// Unmatched reports that the publish was routed only to inboxes, and that no subscription
-	// there wanted it. Nothing was stored.
+	// Unmatched reports that the publish has reached nobody: it was routed only to inboxes in which no subscription wanted
+	// it, or only to queues that were being deleted.
 	Unmatched bool
 }
 

@@ -85,21 +85,28 @@ type CloseIf struct {
 	Empty  bool // all its records are settled
 	// IgnoreUnacked makes Empty disregard the records that consumers hold at the topic's first location.
 	IgnoreUnacked bool
+	// MaxMessages, unless it is nil, is the most unsettled records that it may have.
+	MaxMessages *int64
 }
 
-// Close prepares the deletion of the share group. A publish that is concurrent with it may count as
-// later than the deletion.
+// Close prepares the deletion of the share group. Under a condition, a concurrent publish to the topic's first location is
+// either counted, or gets the outcome kernel.Result.Unmatched. The other locations are counted before that.
 func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.CloseResponse, error) {
 	locations := g.topic.Locations()
-	if when.Unused || when.Empty {
+	if when.Unused || when.Empty || when.MaxMessages != nil {
 		n, err := g.count(ctx, locations[1:], false)
 		if err != nil {
 			return nil, err
 		}
+
 		res := &datagrouppb.CloseResponse{
 			Counts:   n,
 			InUse:    when.Unused && n.Consumers > 0,
 			NotEmpty: when.Empty && n.Ready+n.Held > 0,
+		}
+		if when.MaxMessages != nil {
+			when.MaxMessages = new(*when.MaxMessages - n.Ready - n.Held)
+			res.NotEmpty = res.NotEmpty || *when.MaxMessages < 0
 		}
 		if res.InUse || res.NotEmpty {
 			return res, nil
@@ -111,6 +118,7 @@ func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.Close
 		IfUnused:      when.Unused,
 		IfEmpty:       when.Empty,
 		IgnoreUnacked: when.IgnoreUnacked,
+		MaxMessages:   when.MaxMessages,
 	})
 	if err != nil || res.InUse || res.NotEmpty {
 		return res, err
@@ -167,6 +175,20 @@ func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged in
 		purged += res.GetPurged()
 	}
 	return purged, err
+}
+
+// PurgeAtMost is Purge, but discards no more than most records. It purges one data group after another, and stops with
+// isOverLimit at one that has too many, without changing it.
+func (g ShareGroup) PurgeAtMost(ctx context.Context, below map[int32]int64, most int64) (purged int64, isOverLimit bool, _ error) {
+	for _, loc := range g.topic.Locations() {
+		req := &datagrouppb.PurgeRequest{Group: g.At(loc), Below: below, MaxMessages: new(most - purged)}
+		res, err := g.client.Ops(loc).Purge(ctx, req)
+		if err != nil || res.OverLimit {
+			return purged, res.GetOverLimit(), err
+		}
+		purged += res.Purged
+	}
+	return purged, false, nil
 }
 
 // SetOffsets moves the share group in the given partitions, and ignores those that do not exist. It

@@ -75,11 +75,26 @@ func (cf *confirms) grow() {
 	}
 }
 
+// mandatoryToken is set in the token of a mandatory publish, in addition to its sequence number.
+const mandatoryToken = 1 << 63
+
+var errQueueDeleted = kernel.NewError(kernel.CodeNotFound, "the queue of a mandatory message was deleted before it had the message")
+
+// failureOf returns why a publish must not be confirmed, or nil. A mandatory message that was routed and then reached no
+// queue cannot be returned, because its body is gone by then.
+func failureOf(token uint64, res kernel.Result) error {
+	if res.Unmatched && token&mandatoryToken != 0 {
+		return errQueueDeleted
+	}
+	return res.Err
+}
+
 // Completed implements kernel.Completion. Every error becomes a nack: the client must
 // assume that the message was not stored.
-func (cf *confirms) Completed(seq uint64, res kernel.Result) {
-	if res.Err != nil {
-		cf.ch.c.recordError(clientevent.PublishRefused, res.Err)
+func (cf *confirms) Completed(token uint64, res kernel.Result) {
+	seq := token &^ mandatoryToken
+	if err := failureOf(token, res); err != nil {
+		cf.ch.c.recordError(clientevent.PublishRefused, err)
 		cf.finish(seq, nacked)
 		return
 	}

@@ -417,12 +417,12 @@ type txResults struct {
 }
 
 // Completed implements kernel.Completion.
-func (r *txResults) Completed(_ uint64, res kernel.Result) {
+func (r *txResults) Completed(token uint64, res kernel.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.completed++
 	if r.err == nil {
-		r.err = res.Err
+		r.err = failureOf(token, res)
 	}
 }
 

@@ -29,7 +29,7 @@ func TestScheduledMessagesEndWithADeletionOrAPurge(t *testing.T) {
 			c.schedule("", other, "other", due)
 			c.schedule("", "jobs", "old", due)
 
-			command(t, b.Addresses, "queue "+verb+" jobs", "any messages that are scheduled for it")
+			command(t, b.Addresses, "queue "+verb+" jobs", "discarding 2 messages")
 			c.declare("jobs", "quorum", nil)
 			c.schedule("", "jobs", "new", due.Add(100*time.Millisecond))
 			wait.AtLeast(t, "discards", 1, discards(t, b.Addresses, reason))
@@ -39,12 +39,8 @@ func TestScheduledMessagesEndWithADeletionOrAPurge(t *testing.T) {
 			expect(t, c.consume(other), "other", due)
 			wait.Equal(t, "discards", 2, discards(t, b.Addresses, reason))
 			wait.Equal(t, "waiting messages", 0, waiting(t, b.Addresses))
-			want(
-				t,
-				"a notice without waiting messages",
-				strings.Contains(command(t, b.Addresses, "queue "+verb+" jobs"), "scheduled"),
-				false,
-			)
+			report := command(t, b.Addresses, "queue "+verb+" jobs")
+			want(t, "a notice without waiting messages", strings.Contains(report, "scheduled"), false)
 		})
 	}
 }

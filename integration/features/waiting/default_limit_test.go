@@ -1,7 +1,10 @@
 package waiting
 
 import (
+	"cmp"
 	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -152,5 +155,124 @@ func TestOperatorEndsTheDelays(t *testing.T) {
 		s.await("jobs", backlog{Ready: 5})
 		s.changeLeader("jobs")
 		s.drain("jobs", 5)
+	})
+}
+
+func TestSingleActiveConsumerKeepsItsOrderThroughAnOutage(t *testing.T) {
+	const entries = 30
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		for queue, arguments := range map[string]amqp.Table{
+			"plain":   {"x-single-active-consumer": true},
+			"unbound": {"x-single-active-consumer": true, "x-dead-letter-exchange": "amq.fanout"},
+		} {
+			s.declare(queue, quorum(arguments))
+			s.publish("", queue, entries, nil)
+			failures := 0
+			s.work(queue, 1, func(d amqp.Delivery) bool {
+				if string(d.Body) != "0" {
+					t.Fatalf("%s: got entry %s after %d failures of entry 0", queue, d.Body, failures)
+				}
+				harness.Must(t, d.Nack(false, true))
+				failures++
+				return failures < defaultLimit+2
+			})
+
+			s.changeLeader(queue)
+
+			booked := 0
+			s.work(queue, 10, func(d amqp.Delivery) bool {
+				if string(d.Body) != strconv.Itoa(booked) {
+					t.Fatalf("%s: got entry %s, want %d", queue, d.Body, booked)
+				}
+				harness.Must(t, d.Ack(false))
+				booked++
+				return booked < entries
+			})
+		}
+	})
+}
+
+func TestWorkerGetsItsPrefetchBackAfterAnOutage(t *testing.T) {
+	const jobs, prefetch = 100, 50
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		for queue, acks := range map[string]int{"acknowledged": 6, "retried": 0} {
+			s.declare(queue, quorum(nil))
+			s.publish("", queue, jobs, nil)
+			s.exceedLimit(queue, jobs)
+			wait.Equal(t, "the unacknowledged jobs", 0, func() int { return s.backlog(queue).Unacked })
+			if acks == 0 {
+				s.command([]string{"queue", "retry", queue})
+			}
+
+			received := 0
+			s.work(queue, prefetch, func(d amqp.Delivery) bool {
+				received++
+				if received <= acks {
+					harness.Must(t, d.Ack(false))
+				}
+				return received < acks+prefetch
+			})
+		}
+	})
+}
+
+func TestLengthLimitDropsKeptMessagesBeforeHealthyOnes(t *testing.T) {
+	const poison, healthy = 20, 10
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		for queue, limit := range map[string]amqp.Table{"count": {"x-max-length": poison}, "bytes": {"x-max-length-bytes": 2 * poison}} {
+			s.declare(queue, quorum(limit))
+			publish := func(first, count int) {
+				for i := range count {
+					harness.PublishConfirmed(t, s.ch, "", queue, amqp.Publishing{Priority: 5, Body: []byte(strconv.Itoa(first + i))})
+				}
+			}
+			publish(10, poison)
+			s.exceedLimit(queue, poison)
+			wait.Equal(t, "the unacknowledged jobs", 0, func() int { return s.backlog(queue).Unacked })
+
+			publish(50, healthy)
+
+			var got []int
+			s.work(queue, 100, func(d amqp.Delivery) bool {
+				n, err := strconv.Atoi(string(d.Body))
+				harness.Must(t, cmp.Or(err, d.Ack(false)))
+				got = append(got, n)
+				return len(got) < poison
+			})
+			slices.Sort(got)
+			if got[0] != 10+healthy || got[poison-healthy] != 50 {
+				t.Errorf("%s: got %v, want 20 to 29 and 50 to 59", queue, got)
+			}
+		}
+	})
+}
+
+func TestJobsOfADeadChannelReturnInOrder(t *testing.T) {
+	const consumers = 200
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		s.declare("jobs", nil)
+		for _, node := range s.cluster.Nodes {
+			s.publish("", "jobs", consumers, nil)
+			_, dead, socket, err := node.OpenAMQP()
+			harness.Must(t, err)
+			harness.Must(t, dead.Qos(1, 0, false))
+			for range consumers {
+				deliveries, err := dead.Consume("jobs", "", false, false, false, false, nil)
+				harness.Must(t, err)
+				harness.Receive(t, deliveries)
+			}
+			conn, ch := s.node.DialAMQP(t)
+			deliveries, err := ch.Consume("jobs", "", true, false, false, false, nil)
+			harness.Must(t, err)
+
+			harness.Must(t, socket.Close())
+
+			for i := range consumers {
+				if d := harness.Receive(t, deliveries); string(d.Body) != strconv.Itoa(i) {
+					t.Fatalf("from node %d: got job %s, want %d", node.ID, d.Body, i)
+				}
+			}
+			harness.Must(t, conn.Close())
+		}
 	})
 }

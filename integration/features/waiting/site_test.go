@@ -1,5 +1,6 @@
 // Package waiting tests that confirmed messages wait instead of being discarded: beyond the default delivery limit, and
-// as dead letters or due messages whose target is full. Each test runs on one node and on three.
+// as dead letters or due messages whose target is full. It also tests that order, length limits, moves and deletions take
+// account of the messages that wait. Each test runs on one node and on three.
 package waiting
 
 import (

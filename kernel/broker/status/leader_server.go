@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/messagestate"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -153,21 +154,18 @@ func (s *leaderServer) counts(
 	topic *kernel.Topic,
 ) (_ counts, consumers int) {
 	store := s.l.Store()
-	waiting := store.BehindTransactions(topic.ID)
-	stats := store.Stats(id)
-	ready, held := stats.Ready, stats.Held
+	messages, stats := store.Counts(id), store.Stats(id)
 	readers, replayed, replaySettled := s.l.ReplayStats(id)
 	if addr.IsOwn() && topic.Queue != nil && topic.Queue.Type == kernel.Stream {
 		// The group's counts would miss the records that shared subscriptions acked.
-		ready, held = store.Length(topic.ID), 0
+		messages = messagestate.Counts{Ready: store.Length(topic.ID), BehindTransaction: messages.BehindTransaction}
 	}
 
 	activity := store.Activity(id)
-	delayed := min(store.Delayed(id), held)
 	return counts{
-		statuspb.Ready:       ready + waiting,
-		statuspb.Unacked:     held - delayed,
-		statuspb.Delayed:     delayed,
+		statuspb.Ready:       messages.ReportedReady(),
+		statuspb.Unacked:     messages.ReportedUnacked(),
+		statuspb.Delayed:     messages.Delayed,
 		statuspb.Published:   int64(store.Published(topic.ID)),
 		statuspb.Delivered:   int64(stats.Delivered + replayed),
 		statuspb.Settled:     int64(stats.Settled + replaySettled),
@@ -235,11 +233,10 @@ func (s *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 			continue
 		}
 
-		stats := store.Stats(g.ID)
-		sum.Ready += stats.Ready + store.BehindTransactions(g.Spec.Topic)
-		delayed := min(store.Delayed(g.ID), stats.Held)
-		sum.Unacked += stats.Held - delayed
-		sum.Delayed += delayed
+		messages, stats := store.Counts(g.ID), store.Stats(g.ID)
+		sum.Ready += messages.ReportedReady()
+		sum.Unacked += messages.ReportedUnacked()
+		sum.Delayed += messages.Delayed
 		if topic, ok := state.TopicByID(g.Spec.Topic); !ok || topic.Location == loc {
 			// Count a spread topic only at its first data group, because the others have the same consumers.
 			readers, _, _ := s.l.ReplayStats(g.ID)

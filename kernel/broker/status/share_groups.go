@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/messagestate"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -37,6 +38,19 @@ func (g *ShareGroup) Queue() *kernel.Queue {
 
 // Count returns one of the group's counts, or 0 without Stats.
 func (g *ShareGroup) Count(c statuspb.Counter) int64 { return g.Stats.GetMeasure().Count(c) }
+
+// Messages returns the number of a measured share group's messages in each state, or zeros if it has no Stats. Ready
+// includes those behind open transactions, and scheduled messages are not counted.
+func (g *ShareGroup) Messages() messagestate.Counts {
+	unacked := g.Count(statuspb.Unacked)
+	deadLetters := min(g.Stats.GetDeadLetters(), unacked)
+	return messagestate.Counts{
+		Ready:       g.Count(statuspb.Ready),
+		Held:        unacked - deadLetters,
+		Delayed:     g.Count(statuspb.Delayed),
+		DeadLetters: deadLetters,
+	}
+}
 
 // ShareGroups lists the share groups that want accepts, by tenant, topic and group.
 func (s *Service) ShareGroups(want func(kernel.ShareGroupAddress) bool) []ShareGroup {

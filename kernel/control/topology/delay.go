@@ -64,14 +64,14 @@ func (s *Service) DiscardDelayed(name string) error {
 }
 
 // delayTopicOf returns the tenant's delay topic, or false if no message can be scheduled for g.
-func (c *Client) delayTopicOf(g shareGroup) (*routing.Topic, bool) {
-	t, ok := c.tenant.Table().Topic(kernel.Delay, routing.DelayTopic)
+func delayTopicOf(tenant *metacache.Tenant, g shareGroup) (*routing.Topic, bool) {
+	t, ok := tenant.Table().Topic(kernel.Delay, routing.DelayTopic)
 	return t, ok && g.Address.IsOwn() && metacache.QueueType(g.topic, g.ShareGroup) == kernel.Quorum
 }
 
 // purgeScheduled makes the delay service discard the messages that wait for a queue now.
 func (c *Client) purgeScheduled(ctx context.Context, g shareGroup) error {
-	if _, mayWait := c.delayTopicOf(g); !mayWait {
+	if _, mayWait := delayTopicOf(c.tenant, g); !mayWait {
 		return nil
 	}
 

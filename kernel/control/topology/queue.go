@@ -3,13 +3,12 @@ package topology
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/rules/messagestate"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
-	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // QueueInfo is the state of a queue's group.
@@ -126,9 +125,26 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGr
 // see Service.PreviewDeletion. A missing queue is not an error. ifUnused and ifEmpty fail with
 // CodePrecondition. As in RabbitMQ, a classic queue is empty even if it has unacknowledged messages.
 func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty bool) (ready int64, err error) {
+	counts, err := c.DeleteQueueAtMost(name, ifUnused, ifEmpty, AnyNumber)
+	return counts.Ready, err
+}
+
+// AnyNumber is the limit of a purge or a deletion that may discard all messages.
+const AnyNumber = -1
+
+// ErrDiscardLimit is the result of a purge or a deletion that would discard more messages than its limit.
+var ErrDiscardLimit = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue has more messages than may be discarded"}
+
+// DeleteQueueAtMost is DeleteQueue, but returns ErrDiscardLimit if the queue has more than most messages in all states. It
+// returns the discarded messages. Held includes delayed ones and dead letters, and Scheduled is 0 with AnyNumber.
+func (c *Client) DeleteQueueAtMost(name string, ifUnused, ifEmpty bool, most int64) (messagestate.Counts, error) {
 	return c.deleteQueue(name, func(g shareGroup) datagroup.CloseIf {
 		classic := metacache.QueueType(g.topic, g.ShareGroup) == kernel.Classic && len(g.topic.Spread) == 0
-		return datagroup.CloseIf{Unused: ifUnused, Empty: ifEmpty, IgnoreUnacked: classic}
+		when := datagroup.CloseIf{Unused: ifUnused, Empty: ifEmpty, IgnoreUnacked: classic}
+		if most != AnyNumber {
+			when.MaxMessages = new(most)
+		}
+		return when
 	})
 }
 
@@ -139,10 +155,45 @@ func (c *Client) DeleteSettledQueue(name string) error {
 	return err
 }
 
-func (c *Client) deleteQueue(name string, conditions func(shareGroup) datagroup.CloseIf) (ready int64, err error) {
+// closeQueue closes a queue for its deletion if the conditions hold, also for the messages that are scheduled for it.
+func (c *Client) closeQueue(ctx context.Context, name string, g shareGroup, when datagroup.CloseIf) (n messagestate.Counts, err error) {
+	refusal := func(reason string) error {
+		return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' %s", name, c.tenant.Name(), reason)
+	}
+
+	switch {
+	case when.Empty:
+		if n.Scheduled, err = c.scheduledAtMost(ctx, g, 0); err == nil && n.Scheduled > 0 {
+			err = refusal("not empty: messages are scheduled for it")
+		}
+	case when.MaxMessages != nil:
+		n.Scheduled, err = c.scheduledAtMost(ctx, g, *when.MaxMessages)
+		when.MaxMessages = new(*when.MaxMessages - n.Scheduled)
+	}
+	if err != nil {
+		return n, err
+	}
+
+	resp, err := c.s.closeGroup(ctx, g, when)
+	switch {
+	case err != nil:
+		return n, err
+	case resp.InUse:
+		return n, refusal("in use")
+	case resp.NotEmpty && when.Empty:
+		return n, refusal("not empty")
+	case resp.NotEmpty:
+		return n, ErrDiscardLimit
+	}
+
+	n.Ready, n.Held = resp.Counts.GetReady(), resp.Counts.GetHeld()
+	return n, nil
+}
+
+func (c *Client) deleteQueue(name string, conditions func(shareGroup) datagroup.CloseIf) (counts messagestate.Counts, err error) {
 	addr, err := c.Address(name)
 	if err = cmp.Or(err, c.AllowOperation(kernel.OpDelete, KindQueue, name)); err != nil {
-		return 0, err
+		return counts, err
 	}
 
 	err = c.call(func(ctx context.Context) error {
@@ -157,25 +208,9 @@ func (c *Client) deleteQueue(name string, conditions func(shareGroup) datagroup.
 			return err
 		}
 
-		// A scheduled message is stored in its queue before it leaves the delay topic, so this order misses none.
-		when := conditions(g)
-		if when.Empty {
-			if err := c.checkNothingScheduled(ctx, name, g); err != nil {
-				return err
-			}
-		}
-
-		resp, err := c.s.closeGroup(ctx, g, when)
-		switch {
-		case err != nil:
+		if counts, err = c.closeQueue(ctx, name, g, conditions(g)); err != nil {
 			return err
-		case resp.InUse:
-			return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' in use", name, addr.Tenant)
-		case resp.NotEmpty:
-			return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' not empty", name, addr.Tenant)
 		}
-
-		ready = resp.Counts.GetReady()
 		err = c.s.drop(ctx, c.tenant, g, func(ch *change, g shareGroup) {
 			if addr.IsOwn() {
 				ch.addTombstone(addr.Topic)
@@ -188,7 +223,7 @@ func (c *Client) deleteQueue(name string, conditions func(shareGroup) datagroup.
 		}
 		return c.Audited("queue.delete", name, err)
 	})
-	return ready, err
+	return counts, err
 }
 
 // drop deletes a share group through fn, unless it is gone, and waits until its consumers have ended.
@@ -218,78 +253,6 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 		}
 		return closedIfMissing(fn(ctx, g))
 	})
-}
-
-// PurgeQueue discards the ready records of a queue's group and returns their number. They stay
-// readable until retention deletes them. If messages wait behind a Kafka transaction that does not
-// end within purgeWait, it discards nothing and returns CodePrecondition. The messages that are
-// scheduled for a quorum queue are discarded too, but are not in the number.
-func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
-	return c.PurgeQueueIf(name, func() error { return nil })
-}
-
-// PurgeQueueIf is PurgeQueue, but discards nothing if check returns an error. The records that are published after check
-// was called stay, so check can count what the purge takes.
-func (c *Client) PurgeQueueIf(name string, check func() error) (purged int64, err error) {
-	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
-		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
-			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name,
-				"queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
-		}
-		if err := c.Enforce(c.Rights().UnlessQueueDenied(kernel.OpDelete, metacache.QueueName(g.Address))); err != nil {
-			return err
-		}
-
-		below, err := c.purgeLimits(ctx, name, g)
-		if err != nil {
-			return err
-		}
-		if err := check(); err != nil {
-			return err
-		}
-		if err := c.purgeScheduled(ctx, g); err != nil {
-			return err
-		}
-		n, err := c.s.ops(g).Purge(ctx, below)
-		purged += n
-		return c.Audited("queue.purge", name, err)
-	})
-	return purged, err
-}
-
-// purgeWait is how long a purge waits for the transactions that have messages behind them, and
-// purgePoll how often it looks.
-const (
-	purgeWait = 2 * time.Second
-	purgePoll = 20 * time.Millisecond
-)
-
-// purgeLimits returns, for each partition, a stable offset that is above all messages that were confirmed before the
-// call. It waits up to purgeWait for open transactions to end.
-func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (map[int32]int64, error) {
-	below := make(map[int32]int64)
-	for deadline := time.Now().Add(purgeWait); ; {
-		progress, err := c.s.ops(g).Progress(ctx)
-		if err != nil {
-			return nil, err
-		}
-
-		stable := true
-		for _, p := range progress {
-			if _, ok := below[p.Partition]; !ok {
-				below[p.Partition] = max(p.End, p.WaitingEnd)
-			}
-			stable = stable && p.End >= below[p.Partition]
-		}
-		if stable {
-			return below, nil
-		}
-		if time.Now().After(deadline) || !wakeup.Sleep(ctx, purgePoll) {
-			return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
-				"queue '%s' in vhost '%s' has messages behind an open Kafka transaction; end or abort it first",
-				name, c.tenant.Name())
-		}
-	}
 }
 
 // RewindGroup moves a queue's position in all partitions, backward or forward. Earlier

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -15,21 +16,46 @@ const (
 	releasePoll = 20 * time.Millisecond
 )
 
-// checkNothingScheduled returns CodePrecondition if a message is scheduled for a queue.
-func (c *Client) checkNothingScheduled(ctx context.Context, name string, g shareGroup) error {
+// scheduledCountTime limits how long a preview or a report waits for the number of scheduled messages.
+const scheduledCountTime = 2 * time.Second
+
+// CountScheduled returns how many messages are scheduled for the queue at addr, and are not due yet. That takes a read of all
+// delayed messages of the tenant. isKnown is false if the read fails, or takes more than a moment.
+func (s *Service) CountScheduled(ctx context.Context, addr kernel.ShareGroupAddress) (n int64, isKnown bool) {
+	tenant, hasTenant := s.view.Tenant(addr.Tenant)
+	g, exists := findGroup(s.view.State(), addr)
+	if !hasTenant || !exists {
+		return 0, true
+	}
+	topic, mayWait := delayTopicOf(tenant, g)
+	if !mayWait {
+		return 0, true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, scheduledCountTime)
+	defer cancel()
+
+	n, _, err := s.cfg.CountScheduled(ctx, topic, addr, math.MaxInt64)
+	if err != nil {
+		return 0, false
+	}
+	return n, true
+}
+
+// scheduledAtMost returns an upper bound of the messages that are scheduled for a queue, or any number above most if they
+// are more. A scheduled message is stored in its queue before it leaves the delay topic, so a caller that counts the queue
+// afterwards misses none.
+func (c *Client) scheduledAtMost(ctx context.Context, g shareGroup, most int64) (int64, error) {
 	for deadline := time.Now().Add(releaseWait); ; {
-		topic, mayWait := c.delayTopicOf(g)
+		topic, mayWait := delayTopicOf(c.tenant, g)
 		if !mayWait {
-			return nil
+			return 0, nil
 		}
 
-		due, err := c.s.cfg.FindScheduled(ctx, topic, g.Address)
-		if err != nil || due == 0 {
-			return err
-		}
-		if due > kernel.Millis() || time.Now().After(deadline) || !wakeup.Sleep(ctx, releasePoll) {
-			return kernel.Errorf(kernel.CodePrecondition, "queue", name,
-				"queue '%s' in vhost '%s' not empty: messages are scheduled for it", name, c.tenant.Name())
+		waiting, due, err := c.s.cfg.CountScheduled(ctx, topic, g.Address, most)
+		isFinal := err != nil || due == 0 || waiting > most
+		if isFinal || time.Now().After(deadline) || !wakeup.Sleep(ctx, releasePoll) {
+			return waiting + due, err
 		}
 	}
 }

@@ -45,8 +45,8 @@ type Config struct {
 	Loads func() map[uint32]kernel.Load
 	// HasConsumerGroup reports whether a Kafka consumer group reads a topic.
 	HasConsumerGroup func(context.Context, *kernel.Topic) (bool, error)
-	// FindScheduled returns the due time of any message in a delay topic that waits for a queue, or 0 if there is none.
-	FindScheduled func(context.Context, *routing.Topic, kernel.ShareGroupAddress) (due int64, _ error)
+	// CountScheduled counts the messages in a delay topic that are for a queue; see delay.Finder.Count.
+	CountScheduled func(_ context.Context, _ *routing.Topic, _ kernel.ShareGroupAddress, most int64) (waiting, due int64, _ error)
 	// AutoCreateTopics lets Kafka clients create topics on first use, with
 	// AutoCreatePartitions partitions.
 	AutoCreateTopics     bool

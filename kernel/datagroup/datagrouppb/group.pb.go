@@ -421,6 +421,7 @@ type CloseRequest struct {
 	IfUnused      bool                   `protobuf:"varint,2,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
 	IfEmpty       bool                   `protobuf:"varint,3,opt,name=if_empty,json=ifEmpty,proto3" json:"if_empty,omitempty"`
 	IgnoreUnacked bool                   `protobuf:"varint,4,opt,name=ignore_unacked,json=ignoreUnacked,proto3" json:"ignore_unacked,omitempty"` // if_empty disregards the records that consumers hold
+	MaxMessages   *int64                 `protobuf:"varint,5,opt,name=max_messages,json=maxMessages,proto3,oneof" json:"max_messages,omitempty"` // the condition that no more are unsettled; a release of cluster version 2 ignores it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -483,11 +484,18 @@ func (x *CloseRequest) GetIgnoreUnacked() bool {
 	return false
 }
 
+func (x *CloseRequest) GetMaxMessages() int64 {
+	if x != nil && x.MaxMessages != nil {
+		return *x.MaxMessages
+	}
+	return 0
+}
+
 type CloseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Counts        *Counts                `protobuf:"bytes,1,opt,name=counts,proto3" json:"counts,omitempty"`
 	InUse         bool                   `protobuf:"varint,2,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`          // if_unused does not hold
-	NotEmpty      bool                   `protobuf:"varint,3,opt,name=not_empty,json=notEmpty,proto3" json:"not_empty,omitempty"` // if_empty does not hold
+	NotEmpty      bool                   `protobuf:"varint,3,opt,name=not_empty,json=notEmpty,proto3" json:"not_empty,omitempty"` // if_empty or max_messages does not hold
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -548,6 +556,7 @@ type PurgeRequest struct {
 	Group *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	// By partition index: the ends that Progress returned. A retry thus spares newer records.
 	Below         map[int32]int64 `protobuf:"bytes,2,rep,name=below,proto3" json:"below,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	MaxMessages   *int64          `protobuf:"varint,3,opt,name=max_messages,json=maxMessages,proto3,oneof" json:"max_messages,omitempty"` // purge nothing if it would be more; a release of cluster version 2 ignores it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -596,9 +605,17 @@ func (x *PurgeRequest) GetBelow() map[int32]int64 {
 	return nil
 }
 
+func (x *PurgeRequest) GetMaxMessages() int64 {
+	if x != nil && x.MaxMessages != nil {
+		return *x.MaxMessages
+	}
+	return 0
+}
+
 type PurgeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Purged        int64                  `protobuf:"varint,1,opt,name=purged,proto3" json:"purged,omitempty"`
+	OverLimit     bool                   `protobuf:"varint,2,opt,name=over_limit,json=overLimit,proto3" json:"over_limit,omitempty"` // max_messages does not hold
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -638,6 +655,13 @@ func (x *PurgeResponse) GetPurged() int64 {
 		return x.Purged
 	}
 	return 0
+}
+
+func (x *PurgeResponse) GetOverLimit() bool {
+	if x != nil {
+		return x.OverLimit
+	}
+	return false
 }
 
 type RewindRequest struct {
@@ -2520,25 +2544,31 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x15CountConsumersRequest\x125\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1d.trivium.datagroup.ShareGroupR\x06groups\"6\n" +
 	"\x16CountConsumersResponse\x12\x1c\n" +
-	"\tconsumers\x18\x01 \x03(\x05R\tconsumers\"\xa2\x01\n" +
+	"\tconsumers\x18\x01 \x03(\x05R\tconsumers\"\xdb\x01\n" +
 	"\fCloseRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x1b\n" +
 	"\tif_unused\x18\x02 \x01(\bR\bifUnused\x12\x19\n" +
 	"\bif_empty\x18\x03 \x01(\bR\aifEmpty\x12%\n" +
-	"\x0eignore_unacked\x18\x04 \x01(\bR\rignoreUnacked\"v\n" +
+	"\x0eignore_unacked\x18\x04 \x01(\bR\rignoreUnacked\x12&\n" +
+	"\fmax_messages\x18\x05 \x01(\x03H\x00R\vmaxMessages\x88\x01\x01B\x0f\n" +
+	"\r_max_messages\"v\n" +
 	"\rCloseResponse\x121\n" +
 	"\x06counts\x18\x01 \x01(\v2\x19.trivium.datagroup.CountsR\x06counts\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1b\n" +
-	"\tnot_empty\x18\x03 \x01(\bR\bnotEmpty\"\xbf\x01\n" +
+	"\tnot_empty\x18\x03 \x01(\bR\bnotEmpty\"\xf8\x01\n" +
 	"\fPurgeRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12@\n" +
-	"\x05below\x18\x02 \x03(\v2*.trivium.datagroup.PurgeRequest.BelowEntryR\x05below\x1a8\n" +
+	"\x05below\x18\x02 \x03(\v2*.trivium.datagroup.PurgeRequest.BelowEntryR\x05below\x12&\n" +
+	"\fmax_messages\x18\x03 \x01(\x03H\x00R\vmaxMessages\x88\x01\x01\x1a8\n" +
 	"\n" +
 	"BelowEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"'\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x0f\n" +
+	"\r_max_messages\"F\n" +
 	"\rPurgeResponse\x12\x16\n" +
-	"\x06purged\x18\x01 \x01(\x03R\x06purged\"\xd0\x02\n" +
+	"\x06purged\x18\x01 \x01(\x03R\x06purged\x12\x1d\n" +
+	"\n" +
+	"over_limit\x18\x02 \x01(\bR\toverLimit\"\xd0\x02\n" +
 	"\rRewindRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12(\n" +
 	"\x02to\x18\x02 \x01(\v2\x18.trivium.kernel.PositionR\x02to\x12G\n" +
@@ -2855,6 +2885,8 @@ func file_kernel_datagroup_datagrouppb_group_proto_init() {
 	if File_kernel_datagroup_datagrouppb_group_proto != nil {
 		return
 	}
+	file_kernel_datagroup_datagrouppb_group_proto_msgTypes[7].OneofWrappers = []any{}
+	file_kernel_datagroup_datagrouppb_group_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

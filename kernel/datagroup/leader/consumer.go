@@ -200,7 +200,7 @@ func (l *Leader) markConsumed(c *consumer) error {
 	if q := l.declaration(c.g); q == nil || !q.AutoDelete || !l.host.hasPeers(l.store) {
 		return nil
 	}
-	return l.mark(c.g, markConsumed, l.store.Mark)
+	return l.mark(c.g, store.MarkConsumed, l.store.Mark)
 }
 
 // Commit implements datagroup.Consumer.

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -104,7 +105,7 @@ func (s service) Close(ctx context.Context, req *datagrouppb.CloseRequest) (*dat
 	}
 
 	res := &datagrouppb.CloseResponse{}
-	if !req.IfUnused && !req.IfEmpty {
+	if !req.IfUnused && !req.IfEmpty && req.MaxMessages == nil {
 		res.Counts = l.count(g)
 	} else if res, err = l.closeIf(ctx, g, req); err != nil || res.InUse || res.NotEmpty {
 		return res, err
@@ -137,7 +138,15 @@ func (s service) Purge(ctx context.Context, req *datagrouppb.PurgeRequest) (*dat
 	for _, p := range topic.Partitions {
 		below[p.ID] = req.Below[p.Index]
 	}
-	n, err := s.l.store.PurgeBelow(ctx, g.id, below)
+
+	most := int64(math.MaxInt64)
+	if req.MaxMessages != nil {
+		most = *req.MaxMessages
+	}
+	n, err := s.l.store.PurgeBelow(ctx, g.id, below, most)
+	if err == error(store.ErrOverLimit) {
+		return &datagrouppb.PurgeResponse{OverLimit: true}, nil
+	}
 	s.l.host.cfg.Discards.Add(kernel.DiscardPurged, n, g.addr.DiscardSource())
 	return &datagrouppb.PurgeResponse{Purged: n}, err
 }

@@ -116,7 +116,7 @@ func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
 		g.marks = info.Marks
 		g.lastUse = now
 		g.joinBy = now.Add(l.host.cfg.RejoinWait)
-		if info.Revision <= l.inherited || info.Marks&markConsumed != 0 {
+		if info.Revision <= l.inherited || info.Marks&store.MarkConsumed != 0 {
 			g.rejoinBy = l.rejoinBy
 		}
 		l.groups[g.id] = g
@@ -294,7 +294,7 @@ func (l *Leader) awaitAcks(ctx context.Context) {
 	l.mu.Unlock()
 
 	for deadline := time.Now().Add(ackWait); len(ids) > 0 && ctx.Err() == nil && time.Now().Before(deadline); {
-		if l.store.Stats(ids[0]).Held <= l.store.Delayed(ids[0]) {
+		if l.store.Counts(ids[0]).Held == 0 {
 			ids = ids[1:]
 		} else {
 			time.Sleep(ackPoll)

@@ -48,6 +48,9 @@ func (s *shard) awaitTarget(sg *shareGroup, g pendingDeadLetter) {
 func (s *shard) holdDeadLetter(sg *shareGroup, g pendingDeadLetter, why holdReason) {
 	sg.setHold(&g, why)
 	sg.logDeath(&g)
+	if w := sg.window(g.partition); w != nil {
+		w.LetPass(g.offset)
+	}
 	sg.heldDeadLetters = append(sg.heldDeadLetters, g)
 	s.atNextTick(sg, retryHeld)
 }

@@ -46,13 +46,18 @@ func (sg *shareGroup) resumeDeadLetters(w *window) {
 	}
 }
 
-// purgeDeadLetters archives the records below the given offsets whose dead letters wait, and returns their number. It
-// spares the dead letters that are merely on their way, such as that of a message which was rejected just before.
+// isPurgeable reports whether a purge below the given offsets takes the record of a dead letter. It spares the dead letters
+// that are merely on their way, such as that of a message which was rejected just before.
+func (sg *shareGroup) isPurgeable(g *pendingDeadLetter, below map[PartitionID]int64) bool {
+	w := sg.window(g.partition)
+	waits := sg.isOldestStuck || g.held != notHeld || g.logged
+	return waits && w != nil && g.offset < below[w.part.ID]
+}
+
+// purgeDeadLetters archives the records below the given offsets whose dead letters wait, and returns their number.
 func (sg *shareGroup) purgeDeadLetters(below map[PartitionID]int64) (n int64) {
 	for g := range sg.pendingDeadLetters {
-		w := sg.window(g.partition)
-		waits := sg.isOldestStuck || g.held != notHeld || g.logged
-		if waits && w != nil && g.offset < below[w.part.ID] {
+		if sg.isPurgeable(g, below) {
 			sg.archiveDead(g)
 			g.purged = true
 			n++

@@ -69,7 +69,13 @@ func (rep *Replica) SetLimits(ctx context.Context, id ShareGroupID, l kernel.Lim
 
 // Purge archives all ready records.
 func (rep *Replica) Purge(ctx context.Context, id ShareGroupID) (int64, error) {
-	return rep.PurgeBelow(ctx, id, rep.Ends(rep.infoOf(id).Spec.Topic))
+	return rep.PurgeBelow(ctx, id, rep.Ends(rep.infoOf(id).Spec.Topic), math.MaxInt64)
+}
+
+// MarkIfEmpty is MarkIfAtMost with a limit of 0.
+func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark) error {
+	_, err := rep.MarkIfAtMost(ctx, id, mark, CountLimit{})
+	return err
 }
 
 // purge proposes that all ready records are archived.
@@ -78,7 +84,7 @@ func (s *shard) purge(sg *shareGroup) (int64, error) {
 	for _, w := range sg.windows {
 		below[w.part.ID] = math.MaxInt64
 	}
-	return s.purgeBelow(sg, below)
+	return s.purgeBelow(sg, below, math.MaxInt64)
 }
 
 func IsQueueFull(err error) bool { return isQueueFull(err) }

@@ -97,27 +97,22 @@ func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
 
 	var ends int64
 	for _, w := range sg.windows {
-		ends += w.known + w.part.excludedAhead() // open transactions count, so that they cannot exceed the limit
+		ends += w.accountedEnd() // open transactions count, so that they cannot exceed the limit
 	}
 
-	ready := sg.group.Ready()
 	wanted := sg.group.Room(sharegroup.MaxOffset) // how many records consumers are about to take
 	if sg.group.WaitingForKeys() > 0 {
 		wanted = 0
 	}
 
-	wantsMore := wanted > ready
-	ready = sg.length()
-	dead := int64(0)
-	if sg.limits.AtLeastOnce { // pending dead letters count until stored
-		dead = sg.waitingDead()
-	}
+	wantsMore := wanted > sg.group.Ready()
+	dead := sg.limitedDeadLetters()
 	if sg.deadLetterCapacity() == 0 || (dead > 0 && g.max >= 0 && dead >= g.max) ||
 		(g.maxBytes >= 0 && sg.deadLetterBytes > 0 && sg.deadLetterBytes >= g.maxBytes) {
 		wanted, wantsMore = 0, false
 	}
 
-	g.gone.Store(ends - ready - dead + wanted)
+	g.gone.Store(ends - sg.length() + wanted)
 	if g.maxBytes >= 0 {
 		g.goneBytes.Store(sg.goneBytes(wantsMore && sg.group.Delayed() == 0))
 	}
@@ -129,13 +124,12 @@ func (sg *shareGroup) goneBytes(wanted bool) int64 {
 	at := make([]int64, len(sg.windows))
 	gone := sg.topic.Bytes.Counted(at, func(i int) *fsm.Partition { return &sg.windows[i].part.Partition })
 	for i, w := range sg.windows {
-		s := w.measured(max(at[i], w.known))
-		gone -= w.readyBytes() + s.to(at[i]) - s.to(w.known)
+		gone -= w.bytesAhead(at[i])
 	}
 	if wanted {
 		gone += sg.limits.MaxBytes
 	}
-	return gone - sg.deadLetterBytes
+	return gone - sg.lengthBytes()
 }
 
 // guard replaces a guard on its partitions. In-flight amounts stay with the old one
@@ -318,33 +312,6 @@ func (p *proposer) split(set *TargetSet, bytes int64) (open []PartitionID, full 
 		}
 	}
 	return open, full
-}
-
-// measuring reports whether the sizes of some records are not known yet.
-func (sg *shareGroup) measuring() bool {
-	return slices.ContainsFunc(sg.windows, func(w *window) bool { return w.sizes != nil && w.sizes.partial })
-}
-
-// readyBytes returns the payload size of a window's available and waiting records.
-func (w *window) readyBytes() (n int64) {
-	if !w.Leading() {
-		return 0
-	}
-	if w.Waiting() > 0 && !w.hasCopies() {
-		n = w.WaitingBytes(func(offset int64) int64 { return w.measured(w.known).size(offset, offset) })
-	}
-	s := w.measured(w.known)
-	for sp := range w.droppable() {
-		n += s.size(sp.First, sp.Last)
-	}
-	return n
-}
-
-func (sg *shareGroup) readyBytes() (n int64) {
-	for _, w := range sg.windows {
-		n += w.readyBytes()
-	}
-	return n
 }
 
 // over returns how many of the oldest available records must be dropped to free at least the given number of bytes.

@@ -91,10 +91,13 @@ func (rep *Replica) partitions(id kernel.TopicID) []*fsm.Partition {
 	return rep.fsm.PartitionsOf(t)
 }
 
-// PurgeBelow archives a group's ready records and waiting dead letters below the given offsets, and returns their
-// number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound, and
-// CodeUnavailable while a new leader does not know which records are in flight.
-func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[PartitionID]int64) (int64, error) {
+// ErrOverLimit is the result of a purge that would take more records than it may.
+var ErrOverLimit = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue has more messages than may be discarded"}
+
+// PurgeBelow archives a group's records below the given offsets that no consumer holds, including those whose dead letters
+// wait, and returns their number. Nothing is dead-lettered. If the number would exceed most, it changes nothing and returns
+// ErrOverLimit. Other errors: CodeNotFound, and CodeUnavailable while a new leader does not know which records are in flight.
+func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[PartitionID]int64, most int64) (int64, error) {
 	sg := rep.shareGroup(id)
 	if sg == nil {
 		return 0, fsm.ShareGroupNotFound(id)
@@ -105,7 +108,7 @@ func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[P
 	err := error(errStopped)
 	s := sg.topic.shard
 	s.call(func() {
-		if n, err = s.purgeBelow(sg, below); err != nil {
+		if n, err = s.purgeBelow(sg, below, most); err != nil {
 			return
 		}
 		for _, w := range sg.windows {
@@ -122,7 +125,7 @@ func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[P
 	return n, nil
 }
 
-func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64) (n int64, err error) {
+func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64, most int64) (n int64, err error) {
 	if sg.gone {
 		return 0, fsm.ShareGroupNotFound(sg.ID)
 	}
@@ -144,6 +147,10 @@ func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64) (n int64
 	}
 
 	sg.extend()
+	if sg.counts().Waiting() > most && sg.purgeable(below) > most {
+		return 0, ErrOverLimit
+	}
+
 	n = sg.purgeDeadLetters(below)
 	for _, w := range sg.windows {
 		n += w.PurgeBelow(below[w.part.ID])
@@ -153,6 +160,21 @@ func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64) (n int64
 	s.queue(sg) // pending dead letters may have stopped its deliveries
 	s.collect()
 	return n, nil
+}
+
+// purgeable returns the number of records that purgeBelow would take.
+func (sg *shareGroup) purgeable(below map[PartitionID]int64) (n int64) {
+	for g := range sg.pendingDeadLetters {
+		if sg.isPurgeable(g, below) {
+			n++
+		}
+	}
+	for _, w := range sg.windows {
+		for sp := range w.QueuedFrom(0) {
+			n += max(min(sp.Last+1, below[w.part.ID])-sp.First, 0)
+		}
+	}
+	return n
 }
 
 // Progress is a share group's position in one partition.

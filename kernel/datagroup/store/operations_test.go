@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"math"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -13,19 +14,11 @@ import (
 func TestMarkIfEmpty(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
-		sg := g.shareGroup(id)
-		var ends []fsm.PartitionEnd
-		empty := false
-		look := func() { sg.topic.shard.call(func() { ends, empty = sg.emptyAt(false) }) }
-		look()
-
-		if !empty || len(ends) != 2 {
-			t.Fatalf("emptyAt = %v, %v, want 2 end offsets and true", ends, empty)
-		}
+		ends := []fsm.PartitionEnd{{Partition: parts[0]}, {Partition: parts[1]}}
 
 		publish(t, g, g.Targets(parts[1]), 0, 1)
 		for range 2 { // a command may be applied twice
-			_, err := g.do(soon(t), fsm.MarkCommand(id, 2, ends))
+			_, err := g.do(soon(t), fsm.MarkCommand(id, 2, ends, 0))
 			code(t, err, kernel.CodePrecondition)
 		}
 
@@ -65,7 +58,7 @@ func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, first := g.Purge(impatient, id)
-	_, second := g.PurgeBelow(impatient, id, ends)
+	_, second := g.PurgeBelow(impatient, id, ends, math.MaxInt64)
 	close(stalled)
 	code(t, first, kernel.CodeUnknown)
 
@@ -73,7 +66,7 @@ func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
 		t.Error("second purge succeeded before the first was persisted, want an error")
 	}
 
-	if _, err := g.PurgeBelow(soon(t), id, ends); err != nil {
+	if _, err := g.PurgeBelow(soon(t), id, ends, math.MaxInt64); err != nil {
 		t.Error(err)
 	}
 }

@@ -66,8 +66,11 @@ func (pr *proposal) result(p *pending) kernel.Result {
 	}
 
 	r := pr.Results[p.batch]
-	if r.Err != nil || r.Base < 0 {
+	if r.Err != nil {
 		return kernel.Result{Offset: -1, Err: r.Err}
+	}
+	if r.Base < 0 || r.Unmatched {
+		return kernel.Result{Offset: -1, Unmatched: r.Unmatched}
 	}
 	return kernel.Result{Offset: r.Base + int64(p.delta)}
 }

@@ -512,14 +512,14 @@ func TestMarkIfEmptyDuringRewind(t *testing.T) {
 	s, sg := g.shards[0], g.shareGroup(1)
 	_, _, err := s.rewind(sg, map[int32]int64{0: 0})
 	must(t, err)
-	_, err = s.markIfEmpty(sg, 2, false)
+	_, err = s.proposeMark(sg, &markAttempt{mark: 2})
 	if err != errChanging {
-		t.Fatalf("markIfEmpty during rewind = %v, want %v", err, errChanging)
+		t.Fatalf("proposeMark during rewind = %v, want %v", err, errChanging)
 	}
 
 	g.all()
-	if _, err = s.markIfEmpty(sg, 2, false); err != fsm.ErrNotEmpty {
-		t.Errorf("markIfEmpty after rewind = %v, want %v", err, fsm.ErrNotEmpty)
+	if _, err = s.proposeMark(sg, &markAttempt{mark: 2}); err != fsm.ErrNotEmpty {
+		t.Errorf("proposeMark after rewind = %v, want %v", err, fsm.ErrNotEmpty)
 	}
 }
 

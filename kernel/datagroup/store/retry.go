@@ -47,21 +47,14 @@ func (sg *shareGroup) nextRetry() int64 {
 	return never
 }
 
-// Delayed returns how many of the records that Stats reports as held wait for a retry. It is cheap.
-func (rep *Replica) Delayed(id ShareGroupID) int64 {
-	if sg := rep.shareGroup(id); sg != nil {
-		return sg.stat.delayed.Load()
-	}
-	return 0
-}
-
-// EndDelays durably makes all records of a group due that wait for a retry, and returns their number. It needs cluster
-// version 2. Errors are those of Withdraw.
+// EndDelays durably makes all records of a group due that wait for a retry, and returns their number. It also lets
+// each client hold any number of kept records, until the next failure. It needs cluster version 2. Errors are those of Withdraw.
 func (rep *Replica) EndDelays(ctx context.Context, id ShareGroupID) (n int64, err error) {
 	err = rep.settleDurably(ctx, id, func(s *shard, sg *shareGroup) {
 		for _, w := range sg.windows {
 			n += w.EndDelays()
 		}
+		sg.group.LiftAllowances()
 		s.queue(sg)
 	})
 	return n, err

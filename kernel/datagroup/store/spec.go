@@ -15,9 +15,16 @@ type (
 	PartitionInfo  = fsm.PartitionInfo  // describes a partition in listings
 	TopicInfo      = fsm.TopicInfo      // describes a topic in listings
 	ShareGroupInfo = fsm.ShareGroupInfo // describes a share group in listings
-	Mark           = fsm.Mark           // durable flags on a share group, defined by the caller
+	Mark           = fsm.Mark           // durable flags on a share group
 	Split          = fsm.Split          // describes a split; see PrepareSplit
 	SplitTopic     = fsm.SplitTopic     // is a topic that the new group of a split gets
 	KeySelector    = kvstate.Selector   // selects keys that leave in a split
 	SessionUpdate  = fsm.SessionUpdate  // changes of a session's packet IDs
+)
+
+// The flags of a share group; see fsm.Mark.
+const (
+	MarkConsumed = fsm.MarkConsumed
+	MarkDeleted  = fsm.MarkDeleted
+	MarkUnused   = fsm.MarkUnused
 )

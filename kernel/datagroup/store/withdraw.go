@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
@@ -52,21 +51,6 @@ func (rep *Replica) settleDurably(ctx context.Context, id ShareGroupID, fn func(
 	}
 	_, err = result(ctx, committed)
 	return err
-}
-
-// Room returns how many more records, and bytes of values, fit within a group's length limits.
-// Without a limit the figure is math.MaxInt64. Errors are those of Available.
-func (rep *Replica) Room(id ShareGroupID) (records, bytes int64, err error) {
-	records, bytes = math.MaxInt64, math.MaxInt64
-	err = rep.withLeadingGroup(id, func(_ *shard, sg *shareGroup) {
-		if limit := sg.limits.MaxLength; limit >= 0 {
-			records = max(limit-min(sg.group.Ready(), sg.length()), 0)
-		}
-		if limit := sg.limits.MaxBytes; limit >= 0 {
-			bytes = max(limit-sg.readyBytes(), 0)
-		}
-	})
-	return records, bytes, err
 }
 
 // withLeadingGroup calls fn on a group's shard, when its windows lead and reach the end of the log.

@@ -1,7 +1,9 @@
 package delay
 
 import (
+	"cmp"
 	"context"
+	"hash/maphash"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -10,25 +12,52 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// Finder finds the messages that are scheduled for a queue, from any node.
+// Finder counts the messages that are scheduled for a queue, from any node.
 type Finder struct {
 	View   *metacache.View
 	Groups *datagroup.Client
 }
 
-// Find returns the due time of any message in a delay topic that waits for a queue, or 0 if there is none. Nothing indexes
-// those messages by queue, so it reads the topic until it finds one.
+// maxCounted bounds the memory of one Count, which remembers each message.
+const maxCounted = 1 << 20
+
+var countSeed = maphash.MakeSeed()
+
+// Count returns how many messages in a delay topic wait for a queue. due is the number of further ones whose time has come,
+// which the queue may have already. Nothing indexes those messages by queue, so Count reads the topic, until waiting exceeds
+// most. It returns CodePrecondition if it finds more than maxCounted.
 //
 // A waiting message moves from level to level, and is stored in the next one before its old copy is deleted. A pass over
 // the levels therefore misses a message only if that has left its level unread. It is then found by a further pass, over
 // what has been appended since.
-func (f Finder) Find(ctx context.Context, topic *routing.Topic, queue kernel.ShareGroupAddress) (due int64, _ error) {
+func (f Finder) Count(
+	ctx context.Context,
+	topic *routing.Topic,
+	queue kernel.ShareGroupAddress,
+	most int64,
+) (waiting, due int64, _ error) {
 	state := f.View.State()
+	seen := map[uint64]struct{}{}
+	count := func(e *envelope.Envelope, level int, offset int64) {
+		origin := cmp.Or(e.Origin, envelope.Origin{Due: e.Due, Level: int64(level), Offset: offset})
+		hash := maphash.Comparable(countSeed, origin)
+		if _, isCopy := seen[hash]; isCopy {
+			return
+		}
+
+		seen[hash] = struct{}{}
+		if e.Due > kernel.Millis() {
+			waiting++
+		} else {
+			due++
+		}
+	}
+
 	var next []int64 // by level
 	for unread := int64(1); unread > 0; {
 		starts, ends, err := f.levelBounds(ctx, topic)
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		if next == nil {
 			next = starts
@@ -50,16 +79,20 @@ func (f Finder) Find(ctx context.Context, topic *routing.Topic, queue kernel.Sha
 			err := f.Groups.Scan(ctx, &scan, func(v *kernel.View) bool {
 				unread--
 				if e, ok := envelope.Read(v); ok && e.WaitsFor(state, queue) {
-					due = e.Due
+					count(&e, level, v.Offset)
 				}
-				return due == 0
+				return waiting <= most && len(seen) <= maxCounted
 			})
-			if err != nil || due != 0 {
-				return due, err
+			if err != nil || waiting > most {
+				return waiting, due, err
+			}
+			if len(seen) > maxCounted {
+				return 0, 0, kernel.Errorf(kernel.CodePrecondition, "queue", queue.Topic,
+					"more than %d messages are scheduled for queue '%s', which is too many to count", maxCounted, queue.Topic)
 			}
 		}
 	}
-	return 0, nil
+	return waiting, due, nil
 }
 
 // levelBounds returns the start and the end of each level of a delay topic. No end is older than any start.

@@ -102,6 +102,15 @@ func (s *sink) close() {
 	s.to = nil
 }
 
+// matchedSink is the sink of a publish that has a recipient besides its appends, so that it is never Unmatched.
+type matchedSink struct{ *sink }
+
+// Completed implements kernel.Completion.
+func (s matchedSink) Completed(token uint64, res kernel.Result) {
+	res.Unmatched = false
+	s.sink.Completed(token, res)
+}
+
 // callback is a kernel.Completion for one outcome. It is used by pointer, because the store compares
 // completions and keeps them in maps, which panics for a function.
 type callback struct{ call func(kernel.Result) }
@@ -116,18 +125,18 @@ func (*callback) Flush() {}
 // an append to a data group, or a delivery to subscribers on other nodes.
 //
 // A joint starts with one pending part, which the source of the publish releases after it has started all real parts.
-// The outcome is Unmatched if the outcome of every inbox is; see inboxOutcome.
+// The outcome is Unmatched if that of every inbox is (see inboxOutcome), or without inboxes that of every append.
 type joint struct {
 	to         kernel.Completion
 	token      uint64
 	qos2       bool
-	inboxes    int                // of the route
+	deciding   int                // the parts that make the outcome Unmatched if all of them are
 	barrier    *transient.Barrier // not nil for a retained message
 	generation uint64
 
 	mu        sync.Mutex
 	pending   int
-	unmatched int             // inboxes that did not want the message
+	unmatched int             // parts whose outcome is Unmatched
 	stored    bool            // an append has succeeded
 	err       error           // of the appends that failed
 	results   []kernel.Result // if not nil, gets the outcome of each append at its token
@@ -174,7 +183,7 @@ func (j *joint) finishPartAndUnlock() (last bool) {
 	pending := j.pending
 	err := j.err
 	stored := j.stored
-	unmatched := j.inboxes > 0 && j.unmatched == j.inboxes
+	unmatched := j.deciding > 0 && j.unmatched == j.deciding
 	j.mu.Unlock()
 
 	if pending > 0 {

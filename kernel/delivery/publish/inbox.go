@@ -162,6 +162,8 @@ func (p *Publisher) completion(
 	var done kernel.Completion = p.sink
 	if pub.QoS2 != nil {
 		done = pub.QoS2
+	} else if len(route.inboxes) == 0 && (pub.Retain || len(route.live)+len(route.replies) > 0) {
+		done = matchedSink{p.sink}
 	}
 	if len(route.inboxes) == 0 {
 		return done

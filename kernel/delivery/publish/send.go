@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -115,7 +116,8 @@ func (p *Publisher) store(
 	case err != nil:
 		return nil, err
 	case len(p.appends) > 1 || pub.Retain || awaitsNodes || skipped || refusal != nil:
-		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: pub.QoS2 != nil, inboxes: len(route.inboxes)}
+		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: pub.QoS2 != nil}
+		j.deciding = cmp.Or(len(route.inboxes), len(p.appends))
 		if refusal != nil {
 			j.Hold()
 			j.Completed(0, kernel.Result{Offset: -1, Err: refusal})

@@ -221,9 +221,11 @@ type QueueDeletion struct {
 	LogMessages  int64  `json:"log_messages"` // in the topic, including acknowledged ones
 	Messages     int64  `json:"messages"`     // ready, delayed and unacknowledged
 	Consumers    int    `json:"consumers"`
-	// MayHaveScheduled is set for a quorum queue while its tenant has scheduled or delayed messages. Those that wait for
-	// the queue are not in Messages, and a deletion or a purge discards them.
+	// MayHaveScheduled is set if messages are scheduled for the queue, or if that is unknown. They are not in Messages, and
+	// a deletion or a purge discards them.
 	MayHaveScheduled bool `json:"may_have_scheduled,omitempty"`
+	// Scheduled is the number of those messages. It is absent if they could not be counted.
+	Scheduled int64 `json:"scheduled,omitempty"`
 	// UnboundFrom names the exchanges that would stop feeding a topic that stays.
 	UnboundFrom []string `json:"unbound_from,omitempty"`
 }

@@ -224,6 +224,9 @@ type Shovel struct {
 
 	// TargetFull is set if the shovel is blocked until a target queue is below its length limit.
 	TargetFull bool `json:"target_full,omitempty"`
+	// TargetDropped counts the messages that the length limit of a target queue has dropped or dead-lettered during a move,
+	// redrive or replay. They may be its own or others.
+	TargetDropped uint64 `json:"target_dropped,omitempty"`
 	// Collected counts the messages in the shovel's own queue, which its deletion discards, or is -1 if that is unknown.
 	// It is absent unless the source is an exchange or an MQTT filter of this cluster.
 	Collected *int64 `json:"collected,omitempty"`

@@ -76,7 +76,7 @@ type backlog struct{ messages, bytes int64 }
 
 func backlogOf(g *status.ShareGroup) backlog {
 	return backlog{
-		messages: g.Count(statuspb.Ready) + g.Count(statuspb.Unacked) + g.Count(statuspb.Delayed),
+		messages: g.Messages().Total(),
 		bytes:    g.Stats.GetBacklog().GetBytes(),
 	}
 }

@@ -6,24 +6,29 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/rules/messagestate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
 
-// scheduledMessages is what a purge or a deletion of a quorum queue cannot count, because one topic holds the scheduled
+// scheduledMessages is what a purge or a deletion of a quorum queue may fail to count, because one topic holds the scheduled
 // messages of a whole tenant.
 const scheduledMessages = "any messages that are scheduled for it"
 
-// mayHaveScheduled reports whether messages may be scheduled for a queue.
-func mayHaveScheduled(c *request.Caller, q *status.ShareGroup) bool {
-	if d := q.Queue(); !q.Address.IsOwn() || d == nil || d.Type != kernel.Quorum {
-		return false
+// countMessages returns the messages of a measured queue in all states. isComplete is false if the scheduled ones are unknown.
+func countMessages(c *request.Caller, q *status.ShareGroup) (counts messagestate.Counts, isComplete bool) {
+	counts = q.Messages()
+	counts.Scheduled, isComplete = c.Topology.CountScheduled(c.Ctx, q.Address)
+	return counts, isComplete
+}
+
+// describeScheduled says how many of a preview's messages are scheduled, if any are.
+func describeScheduled(p Preview, scheduled int64) {
+	if scheduled > 0 {
+		p.AddEffect("That includes %s.", Counted(scheduled, "scheduled message"))
 	}
-	waiting, known := delayedIn(c, q.Address.Tenant)
-	return waiting > 0 || !known
 }
 
 func previewPurge(c *request.Caller, req *api.ObjectPath) (*api.DiscardPreview, error) {
@@ -33,15 +38,17 @@ func previewPurge(c *request.Caller, req *api.ObjectPath) (*api.DiscardPreview, 
 	}
 
 	p := NewDiscardPreview()
-	delayed, deadLetters := q.Count(statuspb.Delayed), q.Stats.DeadLetters
-	p.Messages = q.Count(statuspb.Ready) + delayed + deadLetters
-	if mayHaveScheduled(c, &q) {
+	counts, isComplete := countMessages(c, &q)
+	p.Messages = counts.Waiting()
+	if !isComplete {
 		p.Uncounted = scheduledMessages
 	}
 
-	if delayed+deadLetters > 0 {
-		p.AddEffect("That includes %s and %s.", Counted(delayed, "delayed message"), Counted(deadLetters, "waiting dead letter"))
+	if counts.Delayed+counts.DeadLetters > 0 {
+		p.AddEffect("That includes %s and %s.", Counted(counts.Delayed, "delayed message"),
+			Counted(counts.DeadLetters, "waiting dead letter"))
 	}
+	describeScheduled(p, counts.Scheduled)
 	p.AddEffect("Unacknowledged messages and other groups on the log are not affected.")
 	return p.DiscardPreview, nil
 }
@@ -55,10 +62,11 @@ func previewDeleteQueue(c *request.Caller, req *api.DeleteQueueRequest) (*api.Di
 		return nil, err
 	}
 
-	p.Messages = d.Messages
-	if d.MayHaveScheduled {
+	p.Messages = d.Messages + d.Scheduled
+	if d.MayHaveScheduled && d.Scheduled == 0 {
 		p.Uncounted = scheduledMessages
 	}
+	describeScheduled(p, d.Scheduled)
 	p.AddEffect("The queue is deleted with %s and %s.", Counted(d.Consumers, "consumer"), Counted(d.Bindings, "binding"))
 
 	if d.DeletesTopic {
@@ -103,10 +111,12 @@ func previewDeleteTopic(c *request.Caller, req *api.ObjectPath) (*api.DiscardPre
 	addBindingsTo(c, p, req.VHost, req.Name)
 
 	t = measureTopics(c, []status.Topic{t})[0]
-	if t.Stats == nil {
+	scheduled, isKnown := c.Topology.CountScheduled(c.Ctx, kernel.QueueAddress(req.VHost, req.Name))
+	if t.Stats == nil || !isKnown {
 		return nil, NotCounted("topic", t.Name)
 	}
-	p.Messages = t.Length()
+	p.Messages = t.Length() + scheduled
+	describeScheduled(p, scheduled)
 	p.AddEffect("The topic is deleted with its %s and its settings.", Counted(t.Partitions, "partition"))
 	return p.DiscardPreview, nil
 }

@@ -128,8 +128,7 @@ func deleteGroup(c *request.Caller, req *api.ObjectPath) (api.NoContent, error) 
 		if g, ok := c.Status.Queue(vhost, name); !ok || g.Address.IsOwn() {
 			return rest.ErrNotFound
 		}
-		_, err := conn.DeleteQueue(c.Ctx, name, true, false)
-		return err
+		return deleteWithinLimit(c, conn, &api.DeleteQueueRequest{ObjectPath: *req, IfUnused: true})
 	})
 	return api.NoContent{}, err
 }

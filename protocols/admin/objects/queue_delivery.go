@@ -3,7 +3,6 @@ package objects
 import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 )
@@ -35,10 +34,8 @@ func describeDelivery(s *request.Backend, q *status.ShareGroup) (info api.Delive
 	return info
 }
 
-// unsettled returns the number of a queue's ready, delayed and unacknowledged messages.
-func unsettled(q *status.ShareGroup) int64 {
-	return q.Count(statuspb.Ready) + q.Count(statuspb.Delayed) + q.Count(statuspb.Unacked)
-}
+// unsettled returns the number of the messages that a queue's leader has, which omits the scheduled ones.
+func unsettled(q *status.ShareGroup) int64 { return q.Messages().Total() }
 
 func pauseQueue(paused bool) request.Handler[api.ObjectPath, api.NoContent] {
 	return func(c *request.Caller, req *api.ObjectPath) (api.NoContent, error) {

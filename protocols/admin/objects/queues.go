@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
@@ -133,10 +134,22 @@ func deleteQueue(c *request.Caller, req *api.DeleteQueueRequest) (api.NoContent,
 		return api.NoContent{}, err
 	}
 	err := c.WithConn(req.VHost, func(conn *broker.Conn) error {
-		_, err := conn.DeleteQueue(c.Ctx, req.Name, req.IfUnused, req.IfEmpty)
-		return err
+		return deleteWithinLimit(c, conn, req)
 	})
 	return api.NoContent{}, err
+}
+
+// deleteWithinLimit deletes a queue, unless that would discard more messages than the client has agreed to lose.
+func deleteWithinLimit(c *request.Caller, conn *broker.Conn, req *api.DeleteQueueRequest) error {
+	discarded, err := conn.DeleteQueueAtMost(req.Name, req.IfUnused, req.IfEmpty, c.MaxDiscard())
+	if err == error(topology.ErrDiscardLimit) {
+		preview, _ := previewDeleteQueue(c, req) // the refusal stands without it
+		return c.WouldDiscard(preview)
+	}
+	if err == nil && c.MaxDiscard() != api.AnyNumber {
+		c.Header().Set(api.DiscardedHeader, strconv.FormatInt(discarded.Total(), 10))
+	}
+	return err
 }
 
 func previewQueueDeletion(c *request.Caller, req *api.ObjectPath) (*api.QueueDeletion, error) {
@@ -152,14 +165,16 @@ func previewQueueDeletion(c *request.Caller, req *api.ObjectPath) (*api.QueueDel
 	}
 
 	deletes := c.Topology.PreviewDeletion(c.Ctx, q.Address)
+	messages, isComplete := countMessages(c, &q)
 	d := api.QueueDeletion{
 		Topic:        t.Name,
 		DeletesTopic: deletes.Topic,
 		LogMessages:  t.Length(),
 		Messages:     unsettled(&q),
+		Scheduled:    messages.Scheduled,
 		Consumers:    int(q.Stats.ConsumerCount),
 	}
-	d.MayHaveScheduled = mayHaveScheduled(c, &q)
+	d.MayHaveScheduled = messages.Scheduled > 0 || !isComplete
 
 	tenant, ok := c.Broker.View.Tenant(t.Tenant)
 	if !ok || !deletes.Bindings || t.Kind != kernel.Plain {
@@ -182,10 +197,11 @@ func purgeQueue(c *request.Caller, req *api.ObjectPath) (api.NoContent, error) {
 		return api.NoContent{}, err
 	}
 	err := c.WithConn(req.VHost, func(conn *broker.Conn) error {
-		// The router's check came before the purge chose its records, and more may have arrived since.
-		purged, err := conn.PurgeQueueIf(req.Name, func() error {
-			return c.CheckDiscard(func() (*api.DiscardPreview, error) { return previewPurge(c, req) })
-		})
+		purged, err := conn.PurgeQueueAtMost(req.Name, c.MaxDiscard())
+		if err == error(topology.ErrDiscardLimit) {
+			preview, _ := previewPurge(c, req) // the refusal stands without it
+			return c.WouldDiscard(preview)
+		}
 		if err == nil {
 			c.Header().Set(api.DiscardedHeader, strconv.FormatInt(purged, 10))
 		}

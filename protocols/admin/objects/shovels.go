@@ -7,7 +7,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -63,6 +62,7 @@ func describeShovels(c *request.Caller, specs []*shovel.Spec) []api.Shovel {
 			DeadLettered:   status.DeadLettered,
 			Filtered:       status.Filtered,
 			Expired:        status.Expired,
+			TargetDropped:  status.TargetDropped,
 			Warning:        spec.Warning,
 		}
 
@@ -113,7 +113,7 @@ func countCollected(c *request.Caller, specs []*shovel.Spec, list []api.Shovel) 
 	}
 
 	for i, q := range MeasureQueues(c, queues, nil) {
-		*counts[i] = q.Count(statuspb.Ready) + q.Count(statuspb.Unacked) + q.Count(statuspb.Delayed)
+		*counts[i] = q.Messages().Total()
 		if q.Stats == nil {
 			*counts[i] = -1
 		}

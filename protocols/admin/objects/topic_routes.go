@@ -7,7 +7,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
@@ -24,7 +23,7 @@ func describeRoute(c *request.Caller, g *status.ShareGroup) api.Route {
 	}
 	r := g.Stats.Route
 	info.RouteStats = &api.RouteStats{
-		Lag:      g.Count(statuspb.Ready) + g.Count(statuspb.Unacked),
+		Lag:      g.Messages().Total(),
 		Routed:   r.GetRouted(),
 		Rejected: r.GetRejected(),
 	}

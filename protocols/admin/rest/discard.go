@@ -56,14 +56,26 @@ func HandleDiscard[C, Req, Resp any](
 	})
 }
 
-// CheckDiscard returns an error if count finds more messages than the client has agreed to lose. The router has made
-// this check already. A handler repeats it if it can do so atomically with its change.
-func (q *Request) CheckDiscard(count func() (*api.DiscardPreview, error)) error {
-	_, err := q.checkDiscard(count)
-	return err
+// MaxDiscard returns the most messages that the client has agreed to lose, or api.AnyNumber. The router has compared that with
+// the preview. A handler that can check it together with its change does so too.
+func (q *Request) MaxDiscard() int64 {
+	if agreed := q.discard.MaxDiscard; agreed != nil {
+		return *agreed
+	}
+	return api.AnyNumber
 }
 
-// checkDiscard also returns the preview, or nil if it was not needed and is not known.
+// WouldDiscard returns the error of a handler whose own check of MaxDiscard has failed. preview may be nil.
+func (q *Request) WouldDiscard(preview *api.DiscardPreview) error {
+	return wouldDiscard(fmt.Sprintf("stopped, because more than %d messages would be lost", q.MaxDiscard()), preview)
+}
+
+func wouldDiscard(reason string, preview *api.DiscardPreview) error {
+	return &Error{Status: http.StatusConflict, Kind: "would_discard", Reason: reason, Preview: preview}
+}
+
+// checkDiscard returns an error if count finds more messages than the client has agreed to lose. It also returns the
+// preview, or nil if it was not needed and is not known.
 func (q *Request) checkDiscard(count func() (*api.DiscardPreview, error)) (*api.DiscardPreview, error) {
 	agreed := q.discard.MaxDiscard
 	if agreed == nil {
@@ -83,7 +95,7 @@ func (q *Request) checkDiscard(count func() (*api.DiscardPreview, error)) (*api.
 
 	reason := fmt.Sprintf("nothing was changed, because the number of messages that would be lost is %d, and not at most %d",
 		counted.Messages, *agreed)
-	return nil, &Error{Status: http.StatusConflict, Kind: "would_discard", Reason: reason, Preview: counted}
+	return nil, wouldDiscard(reason, counted)
 }
 
 // takeDiscardOptions moves the options of a discarding operation from the query of a change to q.discard. Like a dry

@@ -368,8 +368,8 @@ const reasonNoPassword = "has a URI whose password is " + Redacted +
 	", or another such secret; set it again with the password or secret"
 
 // finish records the result of a shovel, or deletes the shovel if it has DeleteWhenDone. finish does nothing if the
-// shovel has been replaced. Despite DeleteWhenDone, a shovel stays if its target has refused messages, or if a redrive
-// of its dead letters needs the definition to find the target (isOrigin).
+// shovel has been replaced. Despite DeleteWhenDone, a shovel stays if its target has refused or dropped messages, or if a
+// redrive of its dead letters needs the definition to find the target (isOrigin).
 func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
 	isOrigin := result.DeadLettered > 0 && !returnsToSource(s.cfg.View.State(), spec)
 	_, kept, err := s.change(
@@ -381,7 +381,7 @@ func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
 			switch {
 			case old == nil || old.ID != spec.ID:
 				return old, nil
-			case old.DeleteWhenDone && result.Refused == 0 && !isOrigin:
+			case old.DeleteWhenDone && result.Refused == 0 && result.TargetDropped == 0 && !isOrigin:
 				return nil, nil
 			}
 			next := *old

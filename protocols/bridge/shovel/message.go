@@ -52,6 +52,8 @@ type Message struct {
 	// Failures is the number of failed attempts that count towards Webhook.MaxAttempts. The target updates it.
 	Failures int
 
+	targetDropped uint64 // see Status.TargetDropped; noticed during the attempts that began with this message
+
 	order    int64        // among the messages of the open source
 	hangUps  int          // how often the outcome was a HangUp
 	heldAt   int64        // deniedMessages.acceptances when hangUps reached maxHangUps

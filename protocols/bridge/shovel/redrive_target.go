@@ -126,6 +126,7 @@ func (t *redriveTarget) open(ctx context.Context, origin *Spec) (Target, error) 
 
 	spec := *origin
 	spec.Subscriber = t.redrive.ID // with the shovel's client ID, an MQTT broker would disconnect the shovel
+	spec.WaitForRoom, spec.isForRedrive = true, true
 	target, err := t.s.openTarget(ctx, &spec)
 	if err != nil {
 		return nil, err

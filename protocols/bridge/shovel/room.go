@@ -107,19 +107,25 @@ func (q boundedQueue) checkSize(size int64) error {
 	return nil
 }
 
-func (q boundedQueue) errFull() error {
+// errFull returns why a shovel waits. isHalved is that of shovelpb.RoomResponse.
+func (q boundedQueue) errFull(isHalved bool) error {
+	detail := "it is at its length limit; the shovel waits for room"
+	if isHalved {
+		detail = "half of its length limit is left to its publishers while it has consumers; the shovel waits for room"
+	}
 	return &kernel.Error{
 		Code:   kernel.CodeLimit,
 		Cause:  kernel.CauseNoRoom,
 		Object: topology.KindQueue,
 		Name:   q.topic.Name,
-		Detail: "it is at its length limit; the shovel waits for room",
+		Detail: detail,
 	}
 }
 
-// roomIn asks the leader of a queue how much more it takes.
-func (s *Service) roomIn(ctx context.Context, q boundedQueue) (*shovelpb.RoomResponse, error) {
-	return s.at(q.topic.Location).Room(ctx, &shovelpb.RoomRequest{Topic: q.topic.ID[:], Group: []byte(q.group.Address.Group)})
+// roomIn asks the leader of a queue how much more it takes. want may be nil.
+func (s *Service) roomIn(ctx context.Context, q boundedQueue, want *shovelpb.Reservation) (*shovelpb.RoomResponse, error) {
+	req := &shovelpb.RoomRequest{Topic: q.topic.ID[:], Group: []byte(q.group.Address.Group), Reservation: want}
+	return s.at(q.topic.Location).Room(ctx, req)
 }
 
 // room returns how many messages like sample a target in this cluster can take now. sample may be nil. If the result is
@@ -132,7 +138,7 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 
 	n := int64(math.MaxInt64)
 	for _, q := range queues {
-		room, err := s.roomIn(ctx, q)
+		room, err := s.roomIn(ctx, q, nil)
 		if err != nil {
 			return 0, err
 		}
@@ -146,7 +152,7 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 			n = min(n, room.Bytes/size)
 		}
 		if n == 0 && certain {
-			return 0, q.errFull()
+			return 0, q.errFull(false)
 		}
 	}
 

@@ -146,7 +146,7 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 
 // serve answers the calls to a data group for one term.
 func (s *Service) serve(ctx context.Context, l *leader.Leader) *server {
-	srv := &server{s, l}
+	srv := &server{s: s, l: l}
 	s.cfg.Router.Register(ctx, l.Location(), &shovelpb.Shovels_ServiceDesc, srv)
 	return srv
 }

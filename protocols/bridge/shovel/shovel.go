@@ -121,7 +121,8 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 		err := t.s.finish(context.WithoutCancel(ctx), t.spec, result)
 		if err == nil {
 			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).
-				Uint64("dead_lettered", result.DeadLettered).Msg("shovel has finished")
+				Uint64("dead_lettered", result.DeadLettered).Uint64("target_dropped", result.TargetDropped).
+				Msg("shovel has finished")
 			return
 		}
 		t.pause(ctx, err)
@@ -480,7 +481,9 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 
 	var n [numOutcomes]uint64
 	var refusal []byte
+	var targetDropped uint64
 	for _, m := range batch {
+		targetDropped += m.targetDropped
 		if m.Missed > 0 {
 			t.s.cfg.Discards.Add(kernel.DiscardRetention, m.Missed, kernel.DiscardSource{
 				Tenant: t.spec.Tenant,
@@ -552,6 +555,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		p.DeadLettered += n[outcomeDeadLettered]
 		p.Filtered += n[outcomeFiltered]
 		p.Expired += n[outcomeExpired]
+		p.TargetDropped += targetDropped
 		if refusal != nil {
 			p.LastRefusal = refusal
 			t.refused.Add(time.Now())

@@ -166,7 +166,8 @@ type Spec struct {
 	// Warning says what the latest edit has left behind at another broker, or has not changed.
 	Warning string `json:"warning,omitempty"`
 
-	encoded []byte // the catalog value that it was decoded from
+	encoded      []byte // the catalog value that it was decoded from
+	isForRedrive bool   // it is the copy with which a redrive sends to the shovel's target
 }
 
 const (
@@ -182,6 +183,10 @@ func (s *Spec) Remote() bool { return s.Source.Remote() || s.Target.Remote() }
 // IsMove reports whether the shovel takes the messages that wait in a queue of this cluster, and
 // then finishes. A move passes over the messages that its target refuses.
 func (s *Spec) IsMove() bool { return !s.Source.Remote() && s.Until == QueueLength }
+
+// leavesHalf reports whether the shovel leaves half of a target's length limits to its publishers, while it has consumers. A
+// permanent shovel does not, because it would starve behind a busy queue.
+func (s *Spec) leavesHalf() bool { return s.IsMove() || s.isForRedrive }
 
 // Consumes reports whether settling removes a message from a queue. All other sources are copied.
 func (s *Spec) Consumes() bool { return s.Source.Queue != "" && !s.Source.Stream }

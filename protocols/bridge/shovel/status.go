@@ -40,6 +40,9 @@ type Status struct {
 	DeadLettered uint64 `json:"dead_lettered"`
 	Filtered     uint64 `json:"filtered"` // copies that did not match the filter
 	Expired      uint64 `json:"expired"`  // messages whose MQTT expiry passed while the shovel held them
+	// TargetDropped counts the messages that the length limits of a move's target queues have dropped while it was sending to
+	// them. They may be its own or others.
+	TargetDropped uint64 `json:"target_dropped,omitempty"`
 	// LastError is the latest failure in this term, or why the latest message was refused.
 	LastError string `json:"last_error,omitempty"`
 	// Stuck is set if it is blocked and needs an operator; see Runner.IsExcused.
@@ -78,37 +81,39 @@ const (
 
 func counts(p *shovelpb.Progress) *shovelpb.Status {
 	return &shovelpb.Status{
-		State:        string(Starting),
-		Lag:          -1,
-		Moved:        p.GetMoved(),
-		Refused:      p.GetRefused(),
-		Looped:       p.GetLooped(),
-		LastError:    p.GetLastRefusal(),
-		Unroutable:   p.GetUnroutable(),
-		DeadLettered: p.GetDeadLettered(),
-		Filtered:     p.GetFiltered(),
-		Expired:      p.GetExpired(),
-		LastRefusal:  p.GetLastRefusal(),
+		State:         string(Starting),
+		Lag:           -1,
+		Moved:         p.GetMoved(),
+		Refused:       p.GetRefused(),
+		Looped:        p.GetLooped(),
+		LastError:     p.GetLastRefusal(),
+		Unroutable:    p.GetUnroutable(),
+		DeadLettered:  p.GetDeadLettered(),
+		Filtered:      p.GetFiltered(),
+		Expired:       p.GetExpired(),
+		LastRefusal:   p.GetLastRefusal(),
+		TargetDropped: p.GetTargetDropped(),
 	}
 }
 
 func statusOf(m *shovelpb.Status) Status {
 	return Status{
-		State:        State(m.State),
-		Reason:       string(m.Reason),
-		Moved:        m.Moved,
-		Refused:      m.Refused,
-		Looped:       m.Looped,
-		Lag:          m.Lag,
-		LastError:    string(m.LastError),
-		Unroutable:   m.Unroutable,
-		DeadLettered: m.DeadLettered,
-		Filtered:     m.Filtered,
-		Expired:      m.Expired,
-		Stuck:        m.Stuck,
-		TargetFull:   m.TargetFull,
-		RefusedSince: m.RefusedSince,
-		LastRefusal:  string(m.LastRefusal),
+		State:         State(m.State),
+		Reason:        string(m.Reason),
+		Moved:         m.Moved,
+		Refused:       m.Refused,
+		Looped:        m.Looped,
+		Lag:           m.Lag,
+		LastError:     string(m.LastError),
+		Unroutable:    m.Unroutable,
+		DeadLettered:  m.DeadLettered,
+		Filtered:      m.Filtered,
+		Expired:       m.Expired,
+		Stuck:         m.Stuck,
+		TargetFull:    m.TargetFull,
+		RefusedSince:  m.RefusedSince,
+		LastRefusal:   string(m.LastRefusal),
+		TargetDropped: m.TargetDropped,
 	}
 }
 
@@ -228,8 +233,9 @@ func (t *shovelTask) fault() error {
 
 // server implements shovelpb.ShovelsServer for one term.
 type server struct {
-	s *Service
-	l *leader.Leader
+	s        *Service
+	l        *leader.Leader
+	reserved reservations
 }
 
 // Describe implements shovelpb.ShovelsServer.
@@ -263,9 +269,13 @@ func (s *server) Room(_ context.Context, req *shovelpb.RoomRequest) (*shovelpb.R
 	if err != nil {
 		return nil, err
 	}
-	resp := &shovelpb.RoomResponse{}
-	resp.Messages, resp.Bytes, err = s.l.Store().Room(id)
-	return resp, err
+
+	resp, err := s.reserved.answer(id, req.Reservation, s.l.Store().Room)
+	if err != nil {
+		return nil, err
+	}
+	resp.Term = s.l.Term()
+	return resp, nil
 }
 
 var (

@@ -3,10 +3,12 @@ package remote
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -257,10 +259,18 @@ func runMove(a *command.App, c *command.Client, start api.Call, flags *moveFlags
 	} else if err := a.PrintOne(row); err != nil {
 		return err
 	}
-	// The move has finished, but the exit code must show that messages were left behind.
+	// The move has finished, but the exit code must show that messages were left behind or lost.
+	var faults []string
+	if move.TargetDropped > 0 {
+		faults = append(faults, fmt.Sprintf("meanwhile the target exceeded its length limit, and dropped %s",
+			apiclient.MessageCount(int64(move.TargetDropped))))
+	}
 	if move.Refused > 0 {
-		return fmt.Errorf("left %s %s; the last refusal: %s", apiclient.MessageCount(int64(move.Refused)), left,
-			command.Cell(move.LastError))
+		faults = append(faults, fmt.Sprintf("left %s %s; the last refusal: %s", apiclient.MessageCount(int64(move.Refused)), left,
+			command.Cell(move.LastError)))
+	}
+	if len(faults) > 0 {
+		return errors.New(strings.Join(faults, "; "))
 	}
 	return nil
 }

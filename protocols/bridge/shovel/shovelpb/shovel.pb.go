@@ -144,6 +144,7 @@ type Status struct {
 	RefusedSince  int64                  `protobuf:"varint,13,opt,name=refused_since,json=refusedSince,proto3" json:"refused_since,omitempty"`
 	LastRefusal   []byte                 `protobuf:"bytes,14,opt,name=last_refusal,json=lastRefusal,proto3" json:"last_refusal,omitempty"`
 	TargetFull    bool                   `protobuf:"varint,15,opt,name=target_full,json=targetFull,proto3" json:"target_full,omitempty"` // it is blocked by the length limit of a target queue
+	TargetDropped uint64                 `protobuf:"varint,16,opt,name=target_dropped,json=targetDropped,proto3" json:"target_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -283,10 +284,20 @@ func (x *Status) GetTargetFull() bool {
 	return false
 }
 
+func (x *Status) GetTargetDropped() uint64 {
+	if x != nil {
+		return x.TargetDropped
+	}
+	return 0
+}
+
 type RoomRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"` // kernel.TopicID
-	Group         []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"` // kernel.ShareGroupAddress.Group
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Topic []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"` // kernel.TopicID
+	Group []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"` // kernel.ShareGroupAddress.Group
+	// If present, it replaces the shovel's earlier reservation in the queue, and the response is what was reserved. A release
+	// of cluster version 2 ignores it.
+	Reservation   *Reservation `protobuf:"bytes,3,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -335,17 +346,104 @@ func (x *RoomRequest) GetGroup() []byte {
 	return nil
 }
 
+func (x *RoomRequest) GetReservation() *Reservation {
+	if x != nil {
+		return x.Reservation
+	}
+	return nil
+}
+
+// Reservation asks for room for a batch of messages.
+type Reservation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shovel        string                 `protobuf:"bytes,1,opt,name=shovel,proto3" json:"shovel,omitempty"`      // Spec.SubscriberID
+	Messages      int64                  `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"` // 0 only ends the earlier reservation
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	FirstBytes    int64                  `protobuf:"varint,4,opt,name=first_bytes,json=firstBytes,proto3" json:"first_bytes,omitempty"` // of the first message
+	LeavesHalf    bool                   `protobuf:"varint,5,opt,name=leaves_half,json=leavesHalf,proto3" json:"leaves_half,omitempty"` // of the limits, while the queue has consumers
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reservation) Reset() {
+	*x = Reservation{}
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reservation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reservation) ProtoMessage() {}
+
+func (x *Reservation) ProtoReflect() protoreflect.Message {
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
+func (*Reservation) Descriptor() ([]byte, []int) {
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Reservation) GetShovel() string {
+	if x != nil {
+		return x.Shovel
+	}
+	return ""
+}
+
+func (x *Reservation) GetMessages() int64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *Reservation) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Reservation) GetFirstBytes() int64 {
+	if x != nil {
+		return x.FirstBytes
+	}
+	return 0
+}
+
+func (x *Reservation) GetLeavesHalf() bool {
+	if x != nil {
+		return x.LeavesHalf
+	}
+	return false
+}
+
 type RoomResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Messages      int64                  `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Dropped       int64                  `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"` // messages that the limits have dropped in the leader's term
+	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
+	IsHalved      bool                   `protobuf:"varint,5,opt,name=is_halved,json=isHalved,proto3" json:"is_halved,omitempty"` // Reservation.leaves_half has applied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RoomResponse) Reset() {
 	*x = RoomResponse{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -357,7 +455,7 @@ func (x *RoomResponse) String() string {
 func (*RoomResponse) ProtoMessage() {}
 
 func (x *RoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -370,7 +468,7 @@ func (x *RoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomResponse.ProtoReflect.Descriptor instead.
 func (*RoomResponse) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{4}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RoomResponse) GetMessages() int64 {
@@ -385,6 +483,27 @@ func (x *RoomResponse) GetBytes() int64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *RoomResponse) GetDropped() int64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+func (x *RoomResponse) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *RoomResponse) GetIsHalved() bool {
+	if x != nil {
+		return x.IsHalved
+	}
+	return false
 }
 
 // Progress is stored in the KV state of the data group at which a shovel is placed.
@@ -404,13 +523,14 @@ type Progress struct {
 	RetainedSent  bool                   `protobuf:"varint,12,opt,name=retained_sent,json=retainedSent,proto3" json:"retained_sent,omitempty"` // the target has the messages that were retained when the shovel began
 	Filtered      uint64                 `protobuf:"varint,13,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	Expired       uint64                 `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
+	TargetDropped uint64                 `protobuf:"varint,15,opt,name=target_dropped,json=targetDropped,proto3" json:"target_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +542,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +555,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{5}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Progress) GetMoved() uint64 {
@@ -536,6 +656,13 @@ func (x *Progress) GetExpired() uint64 {
 	return 0
 }
 
+func (x *Progress) GetTargetDropped() uint64 {
+	if x != nil {
+		return x.TargetDropped
+	}
+	return 0
+}
+
 // Sample is what a shovel expects of its next message, to tell how many fit into its target.
 type Sample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -550,7 +677,7 @@ type Sample struct {
 
 func (x *Sample) Reset() {
 	*x = Sample{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +689,7 @@ func (x *Sample) String() string {
 func (*Sample) ProtoMessage() {}
 
 func (x *Sample) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +702,7 @@ func (x *Sample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sample.ProtoReflect.Descriptor instead.
 func (*Sample) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{6}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Sample) GetSize() int64 {
@@ -624,7 +751,7 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"withoutLag\x12 \n" +
 	"\vsubscribers\x18\x03 \x03(\tR\vsubscribers\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xa9\x03\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xd0\x03\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -645,13 +772,26 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\rrefused_since\x18\r \x01(\x03R\frefusedSince\x12!\n" +
 	"\flast_refusal\x18\x0e \x01(\fR\vlastRefusal\x12\x1f\n" +
 	"\vtarget_full\x18\x0f \x01(\bR\n" +
-	"targetFull\"9\n" +
+	"targetFull\x12%\n" +
+	"\x0etarget_dropped\x18\x10 \x01(\x04R\rtargetDropped\"x\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
-	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +
+	"\x05group\x18\x02 \x01(\fR\x05group\x12=\n" +
+	"\vreservation\x18\x03 \x01(\v2\x1b.trivium.shovel.ReservationR\vreservation\"\x99\x01\n" +
+	"\vReservation\x12\x16\n" +
+	"\x06shovel\x18\x01 \x01(\tR\x06shovel\x12\x1a\n" +
+	"\bmessages\x18\x02 \x01(\x03R\bmessages\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1f\n" +
+	"\vfirst_bytes\x18\x04 \x01(\x03R\n" +
+	"firstBytes\x12\x1f\n" +
+	"\vleaves_half\x18\x05 \x01(\bR\n" +
+	"leavesHalf\"\x8b\x01\n" +
 	"\fRoomResponse\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x03R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xea\x04\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x18\n" +
+	"\adropped\x18\x03 \x01(\x03R\adropped\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x1b\n" +
+	"\tis_halved\x18\x05 \x01(\bR\bisHalved\"\x91\x05\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\x04R\x05moved\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -669,7 +809,8 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x06sample\x18\v \x01(\v2\x16.trivium.shovel.SampleR\x06sample\x12#\n" +
 	"\rretained_sent\x18\f \x01(\bR\fretainedSent\x12\x1a\n" +
 	"\bfiltered\x18\r \x01(\x04R\bfiltered\x12\x18\n" +
-	"\aexpired\x18\x0e \x01(\x04R\aexpired\x1a7\n" +
+	"\aexpired\x18\x0e \x01(\x04R\aexpired\x12%\n" +
+	"\x0etarget_dropped\x18\x0f \x01(\x04R\rtargetDropped\x1a7\n" +
 	"\tNextEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a6\n" +
@@ -700,32 +841,34 @@ func file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP() []byte {
 	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescData
 }
 
-var file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_protocols_bridge_shovel_shovelpb_shovel_proto_goTypes = []any{
 	(*DescribeRequest)(nil),  // 0: trivium.shovel.DescribeRequest
 	(*DescribeResponse)(nil), // 1: trivium.shovel.DescribeResponse
 	(*Status)(nil),           // 2: trivium.shovel.Status
 	(*RoomRequest)(nil),      // 3: trivium.shovel.RoomRequest
-	(*RoomResponse)(nil),     // 4: trivium.shovel.RoomResponse
-	(*Progress)(nil),         // 5: trivium.shovel.Progress
-	(*Sample)(nil),           // 6: trivium.shovel.Sample
-	nil,                      // 7: trivium.shovel.Progress.NextEntry
-	nil,                      // 8: trivium.shovel.Progress.EndEntry
+	(*Reservation)(nil),      // 4: trivium.shovel.Reservation
+	(*RoomResponse)(nil),     // 5: trivium.shovel.RoomResponse
+	(*Progress)(nil),         // 6: trivium.shovel.Progress
+	(*Sample)(nil),           // 7: trivium.shovel.Sample
+	nil,                      // 8: trivium.shovel.Progress.NextEntry
+	nil,                      // 9: trivium.shovel.Progress.EndEntry
 }
 var file_protocols_bridge_shovel_shovelpb_shovel_proto_depIdxs = []int32{
 	2, // 0: trivium.shovel.DescribeResponse.shovels:type_name -> trivium.shovel.Status
-	7, // 1: trivium.shovel.Progress.next:type_name -> trivium.shovel.Progress.NextEntry
-	8, // 2: trivium.shovel.Progress.end:type_name -> trivium.shovel.Progress.EndEntry
-	6, // 3: trivium.shovel.Progress.sample:type_name -> trivium.shovel.Sample
-	0, // 4: trivium.shovel.Shovels.Describe:input_type -> trivium.shovel.DescribeRequest
-	3, // 5: trivium.shovel.Shovels.Room:input_type -> trivium.shovel.RoomRequest
-	1, // 6: trivium.shovel.Shovels.Describe:output_type -> trivium.shovel.DescribeResponse
-	4, // 7: trivium.shovel.Shovels.Room:output_type -> trivium.shovel.RoomResponse
-	6, // [6:8] is the sub-list for method output_type
-	4, // [4:6] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 1: trivium.shovel.RoomRequest.reservation:type_name -> trivium.shovel.Reservation
+	8, // 2: trivium.shovel.Progress.next:type_name -> trivium.shovel.Progress.NextEntry
+	9, // 3: trivium.shovel.Progress.end:type_name -> trivium.shovel.Progress.EndEntry
+	7, // 4: trivium.shovel.Progress.sample:type_name -> trivium.shovel.Sample
+	0, // 5: trivium.shovel.Shovels.Describe:input_type -> trivium.shovel.DescribeRequest
+	3, // 6: trivium.shovel.Shovels.Room:input_type -> trivium.shovel.RoomRequest
+	1, // 7: trivium.shovel.Shovels.Describe:output_type -> trivium.shovel.DescribeResponse
+	5, // 8: trivium.shovel.Shovels.Room:output_type -> trivium.shovel.RoomResponse
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_protocols_bridge_shovel_shovelpb_shovel_proto_init() }
@@ -733,14 +876,14 @@ func file_protocols_bridge_shovel_shovelpb_shovel_proto_init() {
 	if File_protocols_bridge_shovel_shovelpb_shovel_proto != nil {
 		return
 	}
-	file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5].OneofWrappers = []any{}
+	file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc), len(file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -33,7 +33,7 @@ const (
 type ShovelsClient interface {
 	// Describe returns the status of shovels that are placed at the leader, in the order of the IDs.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
-	// Room returns how much more fits within the length limits of a queue.
+	// Room returns how much more fits within the length limits of a queue, and may reserve it.
 	Room(ctx context.Context, in *RoomRequest, opts ...grpc.CallOption) (*RoomResponse, error)
 }
 
@@ -73,7 +73,7 @@ func (c *shovelsClient) Room(ctx context.Context, in *RoomRequest, opts ...grpc.
 type ShovelsServer interface {
 	// Describe returns the status of shovels that are placed at the leader, in the order of the IDs.
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
-	// Room returns how much more fits within the length limits of a queue.
+	// Room returns how much more fits within the length limits of a queue, and may reserve it.
 	Room(context.Context, *RoomRequest) (*RoomResponse, error)
 }
 

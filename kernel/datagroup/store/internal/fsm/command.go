@@ -119,9 +119,10 @@ type PartitionEnd struct {
 	Offset    int64
 }
 
-// MarkCommand sets flags on a share group, unless a partition has grown past its offset in ends.
-func MarkCommand(id ShareGroupID, mark Mark, ends []PartitionEnd) []byte {
-	c := &storepb.Mark{ShareGroup: uint64(id), Marks: uint32(mark)}
+// MarkCommand sets flags on a share group, unless the partitions have together grown by more than maxGrowth offsets past
+// those in ends. A maxGrowth above 0 needs cluster version 3.
+func MarkCommand(id ShareGroupID, mark Mark, ends []PartitionEnd, maxGrowth int64) []byte {
+	c := &storepb.Mark{ShareGroup: uint64(id), Marks: uint32(mark), MaxGrowth: uint64(maxGrowth)}
 	for _, e := range ends {
 		c.Ends = append(c.Ends, &storepb.Mark_End{Partition: uint64(e.Partition), Offset: uint64(e.Offset)})
 	}

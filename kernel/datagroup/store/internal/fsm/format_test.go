@@ -52,7 +52,7 @@ func TestFormatOfEntries(t *testing.T) {
 			"drop topic":         DropTopicCommand(topic, 2),
 			"put":                put,
 			"put if stored":      PutIfStoredCommand(1, put),
-			"mark":               MarkCommand(1, 2, []PartitionEnd{{3, 4}}),
+			"mark":               MarkCommand(1, 2, []PartitionEnd{{3, 4}}, 0),
 			"last consumer":      LastConsumerCommand(1, 2),
 			"merge":              MergeCommand([]uint64{1, 2}),
 			"compact": CompactCommand(log.CompactionStep{

@@ -346,6 +346,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 	}
 
 	if m.proposal != nil {
+		res.Unmatched = record.Attributes(s.Body)&record.AttrBrokerEncoded != 0 && m.areClosed(s.Targets)
 		o := m.proposal.outcome()
 		o.Results = append(o.Results, res)
 	}

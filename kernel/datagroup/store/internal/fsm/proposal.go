@@ -58,18 +58,21 @@ func (o *Outcome) outcome() *Outcome { return o }
 type BatchResult struct {
 	Base int64 // offset of its first record, or -1 if there is none to report; see applyBatch
 	Err  error
+	// Unmatched is set if the batch has reached only closed or deleted queues, unless it is a Kafka producer's.
+	Unmatched bool
 }
 
 // CommandResult is the result of applying one command.
 type CommandResult struct {
-	IDs []uint64
-	Err error
+	IDs    []uint64
+	Growth int64 // of a MarkCommand's partitions, in offsets
+	Err    error
 }
 
 var (
 	// ErrUnknown is the result of an entry that may or may not have taken effect.
 	ErrUnknown = &kernel.Error{Code: kernel.CodeUnknown, Detail: "the outcome is unknown"}
-	// ErrNotEmpty is the result of a MarkCommand whose partitions have grown.
+	// ErrNotEmpty is the result of a MarkCommand whose partitions have grown too much.
 	ErrNotEmpty = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue is not empty"}
 	// ErrFenced is the result of a command or batch from an earlier epoch of its session.
 	ErrFenced = kernel.NewError(kernel.CodeFenced, "the session was taken over by another connection")

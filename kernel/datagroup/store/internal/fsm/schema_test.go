@@ -89,7 +89,7 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 	mustApply(t, m, SetLimitsCommand(1, &quorum, 3))
 	mustApply(t, m, LastConsumerCommand(2, 7))
 	mustApply(t, m, HoldersCommand(2, []kernel.ProcessID{3, 4}))
-	mustApply(t, m, MarkCommand(2, 5, nil))
+	mustApply(t, m, MarkCommand(2, 5, nil, 0))
 	m.groups[1].ttlHistory = TTLHistory{{1, 7, kernel.Unlimited}, {1, 9, time.Second}}
 	tables := m.Snapshot().AppendTo(nil)
 	restored, err := load(m, tables)

@@ -61,9 +61,15 @@ type ShareGroupInfo struct {
 	Spec           ShareGroupSpec
 }
 
-// Mark is a set of durable flags on a share group. The caller defines their meaning; the data
-// group only stores them. A flag cannot be cleared.
+// Mark is a set of durable flags on a share group. A flag cannot be cleared.
 type Mark uint8
+
+// The flags of a share group. MarkDeleted and MarkUnused close it; see closed.go.
+const (
+	MarkConsumed Mark = 1 << iota // an auto-delete queue has had a consumer
+	MarkDeleted                   // a client's conditional deletion has succeeded
+	MarkUnused                    // it is deleted because it is auto-delete, or has expired
+)
 
 // SessionUpdate lists changes to the QoS 2 packet IDs of an MQTT session.
 type SessionUpdate struct {

@@ -29,6 +29,7 @@ type Topic struct {
 	parts        []*Partition  // by index
 	groups       []*ShareGroup // by ID
 	prioritizing bool          // a group delivers by priority
+	hasClosed    bool          // a group is closed
 }
 
 // Partition is the replicated state of a partition. Its fields are synchronized as those of Topic are.

@@ -272,7 +272,7 @@ func (m *Machine) dropGroup(id ShareGroupID) {
 	m.emit(g.topic, Event{Kind: EventGroupDropped, Group: g})
 }
 
-// mark sets the flags, the last consumer or the holders of a share group, unless a listed partition has grown meanwhile.
+// mark sets the flags, the last consumer or the holders of a share group, unless the listed partitions have grown too much.
 func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	var c storepb.Mark
 	decodeCommand(d, &c)
@@ -280,7 +280,13 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 
 	for _, end := range c.Ends {
 		p := m.parts[PartitionID(end.Partition)]
-		if offset := d.ToOffset(end.Offset); p != nil && p.Log.End() != offset {
+		offset := d.ToOffset(end.Offset)
+		if p == nil {
+			continue
+		}
+
+		res.Growth += p.Log.End() - offset
+		if p.Log.End() < offset || uint64(res.Growth) > c.MaxGrowth {
 			res.Err = ErrNotEmpty
 		}
 	}
@@ -293,6 +299,7 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	if d.Err() == nil && res.Err == nil {
 		m.table.mu.Lock()
 		g.marks |= Mark(c.Marks)
+		g.topic.hasClosed = g.topic.hasClosed || g.isClosed()
 		if c.LastConsumer != 0 {
 			g.lastConsumer = c.LastConsumer
 		}

@@ -1039,6 +1039,7 @@ type Mark struct {
 	Ends          []*Mark_End            `protobuf:"bytes,3,rep,name=ends,proto3" json:"ends,omitempty"`
 	LastConsumer  uint64                 `protobuf:"fixed64,4,opt,name=last_consumer,json=lastConsumer,proto3" json:"last_consumer,omitempty"` // replaces ShareGroup.last_consumer, unless it is 0
 	Holders       *Mark_Holders          `protobuf:"bytes,5,opt,name=holders,proto3" json:"holders,omitempty"`                                 // replaces ShareGroup.holders, if it is present
+	MaxGrowth     uint64                 `protobuf:"varint,6,opt,name=max_growth,json=maxGrowth,proto3" json:"max_growth,omitempty"`           // offsets by which the partitions may together exceed ends; since cluster version 3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1106,6 +1107,13 @@ func (x *Mark) GetHolders() *Mark_Holders {
 		return x.Holders
 	}
 	return nil
+}
+
+func (x *Mark) GetMaxGrowth() uint64 {
+	if x != nil {
+		return x.MaxGrowth
+	}
+	return 0
 }
 
 // Merge merges adjacent segments.
@@ -3210,14 +3218,16 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\vshare_group\x18\x01 \x01(\x04R\n" +
 	"shareGroup\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12-\n" +
-	"\x06limits\x18\x03 \x01(\v2\x15.trivium.store.LimitsR\x06limits\"\xac\x02\n" +
+	"\x06limits\x18\x03 \x01(\v2\x15.trivium.store.LimitsR\x06limits\"\xcb\x02\n" +
 	"\x04Mark\x12\x1f\n" +
 	"\vshare_group\x18\x01 \x01(\x04R\n" +
 	"shareGroup\x12\x14\n" +
 	"\x05marks\x18\x02 \x01(\rR\x05marks\x12+\n" +
 	"\x04ends\x18\x03 \x03(\v2\x17.trivium.store.Mark.EndR\x04ends\x12#\n" +
 	"\rlast_consumer\x18\x04 \x01(\x06R\flastConsumer\x125\n" +
-	"\aholders\x18\x05 \x01(\v2\x1b.trivium.store.Mark.HoldersR\aholders\x1a;\n" +
+	"\aholders\x18\x05 \x01(\v2\x1b.trivium.store.Mark.HoldersR\aholders\x12\x1d\n" +
+	"\n" +
+	"max_growth\x18\x06 \x01(\x04R\tmaxGrowth\x1a;\n" +
 	"\x03End\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x1a'\n" +

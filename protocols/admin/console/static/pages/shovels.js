@@ -53,7 +53,11 @@ export function Endpoint({ shovel: s, side }) {
 const tones = { running: "good", blocked: "bad", down: "bad", stopped: "warn" };
 
 export function State({ shovel: s }) {
-  const note = s.reason ?? (s.refused > 0 && `${plural(s.refused, "message")} left behind: ${s.last_error}`);
+  const losses = [
+    s.target_dropped > 0 && `${plural(s.target_dropped, "message")} dropped by the target at its length limit`,
+    s.refused > 0 && `${plural(s.refused, "message")} left behind: ${s.last_error}`,
+  ];
+  const note = s.reason ?? losses.filter(Boolean).join("; ");
   return html`<${Badge} tone=${tones[s.state]}>${s.state}<//>${note && html`<div><${Muted}>${note}<//></div>`}`;
 }
 
