@@ -179,7 +179,11 @@ func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged in
 
 // PurgeAtMost is Purge, but discards no more than most records. It purges one data group after another, and stops with
 // isOverLimit at one that has too many, without changing it.
-func (g ShareGroup) PurgeAtMost(ctx context.Context, below map[int32]int64, most int64) (purged int64, isOverLimit bool, _ error) {
+func (g ShareGroup) PurgeAtMost(
+	ctx context.Context,
+	below map[int32]int64,
+	most int64,
+) (purged int64, isOverLimit bool, _ error) {
 	for _, loc := range g.topic.Locations() {
 		req := &datagrouppb.PurgeRequest{Group: g.At(loc), Below: below, MaxMessages: new(most - purged)}
 		res, err := g.client.Ops(loc).Purge(ctx, req)

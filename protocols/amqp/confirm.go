@@ -78,7 +78,7 @@ func (cf *confirms) grow() {
 // mandatoryToken is set in the token of a mandatory publish, in addition to its sequence number.
 const mandatoryToken = 1 << 63
 
-var errQueueDeleted = kernel.NewError(kernel.CodeNotFound, "the queue of a mandatory message was deleted before it had the message")
+var errQueueDeleted = kernel.NewError(kernel.CodeNotFound, "the queue was deleted while a mandatory message was on its way")
 
 // failureOf returns why a publish must not be confirmed, or nil. A mandatory message that was routed and then reached no
 // queue cannot be returned, because its body is gone by then.

@@ -219,7 +219,10 @@ func TestWorkerGetsItsPrefetchBackAfterAnOutage(t *testing.T) {
 func TestLengthLimitDropsKeptMessagesBeforeHealthyOnes(t *testing.T) {
 	const poison, healthy = 20, 10
 	onOneNodeAndThree(t, func(t *testing.T, s *site) {
-		for queue, limit := range map[string]amqp.Table{"count": {"x-max-length": poison}, "bytes": {"x-max-length-bytes": 2 * poison}} {
+		for queue, limit := range map[string]amqp.Table{
+			"count": {"x-max-length": poison},
+			"bytes": {"x-max-length-bytes": 2 * poison},
+		} {
 			s.declare(queue, quorum(limit))
 			publish := func(first, count int) {
 				for i := range count {

@@ -156,7 +156,12 @@ func (c *Client) DeleteSettledQueue(name string) error {
 }
 
 // closeQueue closes a queue for its deletion if the conditions hold, also for the messages that are scheduled for it.
-func (c *Client) closeQueue(ctx context.Context, name string, g shareGroup, when datagroup.CloseIf) (n messagestate.Counts, err error) {
+func (c *Client) closeQueue(
+	ctx context.Context,
+	name string,
+	g shareGroup,
+	when datagroup.CloseIf,
+) (n messagestate.Counts, err error) {
 	refusal := func(reason string) error {
 		return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' %s", name, c.tenant.Name(), reason)
 	}

@@ -100,3 +100,16 @@ func TestPublishToAClosedQueueIsUnmatched(t *testing.T) {
 		}
 	})
 }
+
+func TestTopicIsOpenAgainOnceItsClosedQueueIsGone(t *testing.T) {
+	both(t, func(t *testing.T, g *Replica) {
+		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
+		must(t, g.Mark(soon(t), id, MarkDeleted))
+
+		must(t, g.DropGroup(soon(t), id, 9))
+
+		if got := publish(t, g, g.Targets(parts[0]), 0, 1)[0]; got != (kernel.Result{}) {
+			t.Errorf("got the result %+v, want offset 0", got)
+		}
+	})
+}

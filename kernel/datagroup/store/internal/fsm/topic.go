@@ -266,6 +266,7 @@ func (m *Machine) dropGroup(id ShareGroupID) {
 	}
 	m.table.mu.Unlock()
 
+	g.topic.trackClosed()
 	if g.spec.Limits != nil {
 		g.topic.measure(m.time)
 	}
