@@ -14,16 +14,26 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/stomptest"
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
-// version1Commit is the build whose formats are cluster version 1.
-const version1Commit = "98104231914d133da73aedddd5d886601a530270"
+// releases are the commits that have frozen a cluster version.
+var releases = map[version.Number]string{
+	version.V1: "98104231914d133da73aedddd5d886601a530270",
+	version.V2: "9221c94282820ac5603602ecd480d1b1a78c0a19",
+}
 
-// Three nodes of cluster version 1 store data of every protocol, and are then upgraded one by one under load. One is rolled
+// Three nodes of an earlier release store data of every protocol, and are then upgraded one by one under load. One is rolled
 // back before the upgrade is finalized. Each build catches up from a checkpoint of the other. Nothing confirmed is lost.
-func TestUpgradeFromVersion1(t *testing.T) {
+func TestUpgradeFromRelease(t *testing.T) {
 	clustertest.RequireNemeses(t)
-	old, present := harness.BinaryOfCommit(t, version1Commit), harness.Binary(t)
+	for from := version.Oldest; from < version.Latest; from++ {
+		t.Run(fmt.Sprint("version ", from), func(t *testing.T) { testUpgradeFromRelease(t, from) })
+	}
+}
+
+func testUpgradeFromRelease(t *testing.T, from version.Number) {
+	old, present := harness.BinaryOfCommit(t, releases[from]), harness.Binary(t)
 	shortLog := []string{"--storage-flush-size", "1MiB"} // so that a node that is behind needs a checkpoint
 	a := clustertest.NewLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Binary: old, STOMP: true, Args: shortLog}, 23)
 	first := a.Cluster.Nodes[0]
@@ -41,7 +51,7 @@ func TestUpgradeFromVersion1(t *testing.T) {
 
 	upgradeStep(a, "upgrade 1", first, func() { restartBehind(first, present) })
 	wait.Contains(t, "the log of the upgraded node", "installed a checkpoint", first.Output)
-	clustertest.WantCommand(t, first, "cluster finalize", 1, "not all nodes support cluster version 2")
+	clustertest.WantCommand(t, first, "cluster finalize", 1, "not all nodes support cluster version")
 	for _, n := range a.Others(first) {
 		upgradeStep(a, fmt.Sprint("upgrade ", n.ID), n, func() { change(a, n, present) })
 	}
@@ -50,16 +60,21 @@ func TestUpgradeFromVersion1(t *testing.T) {
 
 	awaitNotFinalized(t, first, true)
 	clustertest.WantCommand(t, first, "queue create replayed", 0, "")
-	clustertest.WantCommand(t, first, "queue replay "+queue+" replayed --until 0s", 1, "finalize")
+	if from == version.V1 {
+		clustertest.WantCommand(t, first, "queue replay "+queue+" replayed --until 0s", 1, "finalize")
+	}
 	clustertest.WantCommand(t, first, "queue search "+queue+" --until 0s", 0, "STOMP")
-	upgradeStep(a, "finalize", nil, func() { clustertest.WantCommand(t, first, "cluster finalize", 0, "the cluster version is 2") })
+	upgradeStep(a, "finalize", nil, func() {
+		clustertest.WantCommand(t, first, "cluster finalize", 0, fmt.Sprint("the cluster version is ", version.Latest))
+	})
 	awaitNotFinalized(t, first, false)
 	clustertest.WantCommand(t, first, "queue replay "+queue+" replayed --until 0s", 0, "replayed 3 messages")
 
 	halt(a, first)
 	first.Binary = old
-	if err := first.Run(); err == nil || !strings.Contains(err.Error(), "unsupported cluster version 2") {
-		t.Errorf("start of the earlier build after finalize: got %v, want a refusal of cluster version 2", err)
+	refusal := fmt.Sprint("unsupported cluster version ", version.Latest)
+	if err := first.Run(); err == nil || !strings.Contains(err.Error(), refusal) {
+		t.Errorf("start of the earlier build after finalize: got %v, want %q", err, refusal)
 	}
 	first.Binary = present
 	harness.Must(t, first.Run())
