@@ -45,6 +45,9 @@ type IdempotencyKey struct {
 	// Epoch is the session epoch, which numbers the connections of a session. The append fails with CodeFenced unless
 	// the data group last fenced the session with this epoch.
 	Epoch uint64
+	// Digest identifies the content of the publish, and is stored with PacketID. It needs cluster version 3, and is 0
+	// before that.
+	Digest uint64
 	// Atomic rejects the publish for all targets if one full queue rejects it. Session
 	// implies Atomic.
 	Atomic bool

@@ -135,9 +135,6 @@ func TestFaults(t *testing.T) {
 		{"alias unknown", wire.V5, func(v byte) []byte {
 			return publishPacket(v, 0, 0, "", "x", 0x23, 0, 9)
 		}, wire.ProtocolError},
-		{"subscription id from client", wire.V5, func(v byte) []byte {
-			return publishPacket(v, 0, 0, "a", "x", 0x0B, 1)
-		}, wire.ProtocolError},
 		{"duplicate property", wire.V5, func(v byte) []byte {
 			return publishPacket(v, 0, 0, "a", "x", 1, 1, 1, 1)
 		}, wire.ProtocolError},

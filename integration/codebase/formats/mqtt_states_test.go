@@ -112,6 +112,14 @@ var mqttStates = []state{
 		c.connect("inbound", true).publish(c.name("inbound")+"/x", "once", packets.FixedHeader{Qos: 2, Dup: true})
 		c.queue("inbound").has("once")
 	}},
+	{"digest of an inbound QoS 2 message", version.V3, func(c *clients) {
+		q := c.declare("digest", nil)
+		c.must(q.ch.QueueBind(q.name, q.name+".x", "amq.topic", false, nil))
+		c.connect("digest", false).publish(q.name+"/x", "old", packets.FixedHeader{Qos: 2})
+	}, func(c *clients) {
+		c.connect("digest", true).publish(c.name("digest")+"/x", "new", packets.FixedHeader{Qos: 2})
+		c.queue("digest").has("old", "new")
+	}},
 	{"outbound QoS 2", version.V1, func(c *clients) {
 		d, sender := c.connect("outbound", false), c.connect("outbound-sender", false)
 		topic := c.name("outbound") + "/x"

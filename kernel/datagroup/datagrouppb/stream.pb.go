@@ -507,6 +507,7 @@ type IdempotencyKey struct {
 	Retried       bool                   `protobuf:"varint,7,opt,name=retried,proto3" json:"retried,omitempty"`
 	UsesReserve   bool                   `protobuf:"varint,8,opt,name=uses_reserve,json=usesReserve,proto3" json:"uses_reserve,omitempty"`
 	IgnoresLimit  bool                   `protobuf:"varint,9,opt,name=ignores_limit,json=ignoresLimit,proto3" json:"ignores_limit,omitempty"`
+	Digest        uint64                 `protobuf:"fixed64,10,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -602,6 +603,13 @@ func (x *IdempotencyKey) GetIgnoresLimit() bool {
 		return x.IgnoresLimit
 	}
 	return false
+}
+
+func (x *IdempotencyKey) GetDigest() uint64 {
+	if x != nil {
+		return x.Digest
+	}
+	return 0
 }
 
 type AppendPut struct {
@@ -2143,7 +2151,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x05R\aindexes\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x16\n" +
-	"\x06copies\x18\x04 \x01(\rR\x06copies\"\xfb\x01\n" +
+	"\x06copies\x18\x04 \x01(\rR\x06copies\"\x93\x02\n" +
 	"\x0eIdempotencyKey\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x1b\n" +
 	"\tpacket_id\x18\x02 \x01(\rR\bpacketId\x12\x12\n" +
@@ -2153,7 +2161,9 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x02id\x18\x06 \x01(\fR\x02id\x12\x18\n" +
 	"\aretried\x18\a \x01(\bR\aretried\x12!\n" +
 	"\fuses_reserve\x18\b \x01(\bR\vusesReserve\x12#\n" +
-	"\rignores_limit\x18\t \x01(\bR\fignoresLimit\"B\n" +
+	"\rignores_limit\x18\t \x01(\bR\fignoresLimit\x12\x16\n" +
+	"\x06digest\x18\n" +
+	" \x01(\x06R\x06digest\"B\n" +
 	"\tAppendPut\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +

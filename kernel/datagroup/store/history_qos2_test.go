@@ -327,10 +327,10 @@ func (p *qos2Sim) check() {
 	p.checkStored(part)
 }
 
-func (p *qos2Sim) checkUses(packetIDs map[uint16]uint64) {
+func (p *qos2Sim) checkUses(packetIDs map[uint16]fsm.InboundID) {
 	for n := range p.uses {
 		u := &p.uses[n]
-		used := packetIDs[uint16(n)] != 0
+		used := packetIDs[uint16(n)].Parts != 0
 		switch {
 		case u.state == simFree && used:
 			p.h.failf("packet ID %d is in use after its release", n)

@@ -12,9 +12,7 @@ import (
 
 // SessionState is a session's QoS 2 state in one data group.
 type SessionState struct {
-	// PacketIDs holds the inbound packet IDs in use, each with a bit for every stored
-	// kernel.IdempotencyKey.Part.
-	PacketIDs  map[uint16]uint64
+	PacketIDs  map[uint16]fsm.InboundID // the inbound packet IDs in use
 	Deliveries []kernel.QoS2Delivery
 }
 
@@ -67,7 +65,7 @@ func (e *pendingEntry) post(body []byte, done kernel.Completion, token uint64) {
 // keySectionSize is an upper bound on the encoded idempotency key.
 func keySectionSize(k *kernel.IdempotencyKey) (n int) {
 	if k.Session != "" {
-		n = 1 + 3 + len(k.Session) + 3 + 1 + binary.MaxVarintLen64
+		n = 1 + 3 + len(k.Session) + 3 + 1 + binary.MaxVarintLen64 + 8
 	}
 	if k.ID != (kernel.DedupID{}) {
 		n += entry.IDSize

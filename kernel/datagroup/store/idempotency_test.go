@@ -65,12 +65,14 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	}
 
 	const s = "/\x00client"
+	digests := map[uint16]uint64{7: 77} // packet ID 8 has none, as before cluster version 3
 	send := func(session string, packetID uint16, part uint8, epoch uint64, parts ...PartitionID) error {
 		return appendIdempotent(t, g, g.Targets(parts...), kernel.IdempotencyKey{
 			Session:  session,
 			PacketID: packetID,
 			Part:     part,
 			Epoch:    epoch,
+			Digest:   digests[packetID],
 		})
 	}
 
@@ -97,7 +99,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	must(t, send(s, 7, 0, 1, ids[0])) // still a duplicate with different targets
 	want(1)
 
-	fence(s, 2, 1, "map[7:1]")
+	fence(s, 2, 1, "map[7:{1 77}]")
 	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // not a duplicate, which would be confirmed
 	release := SessionUpdate{Sequence: 1, Release: []uint16{7, 9}}
 	code(t, g.UpdateSession(soon(t), s, 1, release), kernel.CodeFenced)
@@ -118,7 +120,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	reopen(true)
 	must(t, g.UpdateSession(soon(t), s, 2, release)) // a delayed repeat
 	must(t, g.ForgetSession(soon(t), s, 1))          // too old
-	fence(s, 3, 1, "map[7:1 8:3]")
+	fence(s, 3, 1, "map[7:{1 77} 8:{3 0}]")
 	fence(s, 4, 4, "map[]") // a clean start
 	must(t, g.ForgetSession(soon(t), s, 4))
 	must(t, g.ForgetSession(soon(t), s, 4))

@@ -207,9 +207,10 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		Durable: r.Durable,
 		Subscriptions: appendInbox(subs,
 			state.Subscriptions),
-		Groups:      groups,
-		ResumeState: r.ResumeState,
-		PacketIds:   r.PacketIds,
+		Groups:        groups,
+		ResumeState:   r.ResumeState,
+		PacketIds:     r.PacketIds,
+		PacketDigests: r.PacketDigests,
 	}
 	if state.Topic != (kernel.TopicID{}) {
 		res.InboxTopic = state.Topic[:]
@@ -273,7 +274,9 @@ func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*ke
 	if req.ResumeState != nil {
 		r.ResumeState = req.ResumeState
 	}
-	r.Expiry, r.PacketIds = req.Expiry, req.PacketIds
+	r.Expiry = req.Expiry
+	r.PacketIds = req.PacketIds
+	r.PacketDigests = req.PacketDigests
 	r.detach(req.Reason)
 	busy := m.detaching.Add(1) > maxDetaching
 	defer m.detaching.Add(-1)

@@ -26,11 +26,15 @@ type packetIDServer struct {
 func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDRequest) (*sessionpb.GroupState, error) {
 	state, err := s.store.FenceSession(ctx, string(req.Session), req.Epoch, req.Since)
 	res := &sessionpb.GroupState{
-		PacketIds: make(map[uint32]uint64, len(state.PacketIDs)),
-		Copies:    s.store.SessionCopies(string(req.Session)),
+		PacketIds:     make(map[uint32]uint64, len(state.PacketIDs)),
+		PacketDigests: make(map[uint32]uint64, len(state.PacketIDs)),
+		Copies:        s.store.SessionCopies(string(req.Session)),
 	}
-	for id, parts := range state.PacketIDs {
-		res.PacketIds[uint32(id)] = parts
+	for id, stored := range state.PacketIDs {
+		res.PacketIds[uint32(id)] = stored.Parts
+		if stored.Digest != 0 {
+			res.PacketDigests[uint32(id)] = stored.Digest
+		}
 	}
 	for _, d := range state.Deliveries {
 		res.Deliveries = append(res.Deliveries, sessionpb.NewDelivery(d))

@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
 // This file stores each QoS 2 publish exactly once (MQTT 5.0, section 4.3.3).
@@ -31,6 +33,7 @@ import (
 //  2. An append has the same part in the first publish and in a resend, as long as the routing is the same.
 //  3. An attachment forgets a packet ID only when no data group can hold it: after a first attempt that stored
 //     nothing, or after a durable release. Otherwise the next message with that ID would be dropped as a repeat.
+//  4. A packet ID has one digest until it is released; see qos2_reuse.go.
 //
 // The file also reserves and completes the packet IDs of outbound deliveries that have no consumer.
 
@@ -54,6 +57,7 @@ type qos2 struct {
 type inboundID struct {
 	session    *Session
 	packetID   uint16
+	digest     uint64            // see digestOf; 0 if the ID was stored without one
 	state      inboundState      // guarded by qos2.mu
 	isResend   bool              // an earlier attempt may have stored some of the appends
 	matched    int               // the result of Publisher.Send, which a duplicate gets too
@@ -93,8 +97,11 @@ func (s *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
 	find := func(id uint32) *inboundID {
 		return cmp.Or(q.inbound[uint16(id)], &inboundID{session: s, packetID: uint16(id), isResend: true, matched: 1})
 	}
-	for _, id := range res.PacketIds {
+	for i, id := range res.PacketIds {
 		inbound := find(id)
+		if i < len(res.PacketDigests) {
+			inbound.digest = res.PacketDigests[i]
+		}
 		inbound.state = inboundStored
 		s.addInbound(inbound)
 	}
@@ -104,6 +111,7 @@ func (s *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
 		q.noteCopies(group.Group.Kernel(), group.Copies)
 		for id, parts := range group.PacketIds {
 			inbound := find(id)
+			inbound.digest = cmp.Or(inbound.digest, group.PacketDigests[id])
 			inbound.groups = append(inbound.groups, targetGroup{location: group.Group.Kernel(), storedParts: parts})
 			s.addInbound(inbound)
 		}
@@ -133,8 +141,9 @@ func (s *Session) removeInbound(inbound *inboundID) {
 }
 
 // stopQoS2 returns a channel that is closed when the queued updates are done, and the packet IDs
-// of the completed publishes, which the next attachment need not repeat.
-func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
+// of the completed publishes, which the next attachment need not repeat. digests has one element for each of these
+// IDs, or none if the cluster cannot store them.
+func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32, digests []uint64) {
 	q := &s.qos2
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,16 +151,23 @@ func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
 	for id, inbound := range q.inbound {
 		if inbound.state == inboundStored {
 			stored = append(stored, uint32(id))
+			digests = append(digests, inbound.digest)
 		}
 		s.removeInbound(inbound)
+	}
+	if !s.service.storesDigests() {
+		digests = nil
 	}
 
 	if q.idle == nil {
 		q.idle = make(chan struct{})
 		close(q.idle)
 	}
-	return q.idle, stored
+	return q.idle, stored, digests
 }
+
+// storesDigests reports whether the cluster version has the formats for the digests of packet IDs.
+func (s *Service) storesDigests() bool { return s.cfg.View.State().Version() >= version.V3 }
 
 // addGroup has the session's manager list a data group in the session's record, and fence that data group with
 // the attachment's epoch. Only the first call for a data group waits.
@@ -183,7 +199,8 @@ func (s *Session) addGroup(ctx context.Context, location kernel.Location) error 
 }
 
 // PublishQoS2 publishes a record through p, and stores it exactly once. Until Release frees the packet ID, a
-// resend on any connection stores only the appends that earlier attempts have not stored. The outcome goes to done
+// resend on any connection stores only the appends that earlier attempts have not stored. A publish with another
+// topic or payload is no resend: it waits for the release of the ID, and is then stored. The outcome goes to done
 // instead of the publisher's Completion. All calls must pass the same done.
 //
 // After CodeUnknown or CodeFenced a data group may hold the packet ID, so the client must reconnect and resend.
@@ -198,8 +215,17 @@ func (s *Session) PublishQoS2(
 	token uint64,
 ) (matched int, err error) {
 	q := &s.qos2
+	digest := digestOf(topic, opt.Delay, r.Value)
 	q.mu.Lock()
-	inbound, err := s.inboundFor(packetID)
+	inbound, err := s.inboundFor(packetID, digest)
+	if errors.Is(err, errPacketIDInUse) {
+		q.mu.Unlock()
+		if err := s.releaseForReuse(p, packetID); err != nil {
+			return 0, err
+		}
+		q.mu.Lock()
+		inbound, err = s.inboundFor(packetID, digest)
+	}
 	if err != nil {
 		q.mu.Unlock()
 		return 0, err
@@ -250,13 +276,15 @@ func (s *Session) PublishQoS2(
 	return matched, nil
 }
 
-// inboundFor returns the state of a packet ID, and creates that state if the ID was free. The caller holds
-// qos2.mu.
-func (s *Session) inboundFor(packetID uint16) (*inboundID, error) {
+// inboundFor returns the state of a packet ID, and creates that state if the ID was free. It returns
+// errPacketIDInUse if the ID belongs to a message with another digest. The caller holds qos2.mu.
+func (s *Session) inboundFor(packetID uint16, digest uint64) (*inboundID, error) {
 	inbound, client := s.qos2.inbound[packetID], s.clientID
 	switch limits := &s.service.cfg.Limits; {
 	case s.detached.Load():
 		return nil, errTakenOver(client)
+	case inbound != nil && inbound.holdsOther(digest):
+		return nil, errPacketIDInUse
 	case inbound != nil:
 		return inbound, nil
 	case len(s.qos2.inbound) >= limits.PacketIDs:
@@ -268,7 +296,7 @@ func (s *Session) inboundFor(packetID uint16) (*inboundID, error) {
 			limits.AllPacketIDs)
 	}
 
-	inbound = &inboundID{session: s, packetID: packetID, matched: 1}
+	inbound = &inboundID{session: s, packetID: packetID, digest: digest, matched: 1}
 	s.addInbound(inbound)
 	return inbound, nil
 }
@@ -295,6 +323,9 @@ func (inbound *inboundID) Key(location kernel.Location, inbox bool) (key kernel.
 	}
 	group := &inbound.groups[i]
 	key = kernel.IdempotencyKey{Session: s.logName, PacketID: inbound.packetID, Part: group.nextPart, Epoch: s.epoch}
+	if inbound.digest != 0 && s.service.storesDigests() {
+		key.Digest = inbound.digest
+	}
 
 	switch {
 	case inbox:

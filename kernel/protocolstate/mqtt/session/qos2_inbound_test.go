@@ -74,9 +74,10 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	p.QoS2(s, 2, "a/b", "2") // not released
 	p.QoS2(s, 1, "a/b", "3")
 	p.QoS2(s, 3, "a/b", "4")
+	p.QoS2(s, 2, "a/b", "5") // the client has forgotten the ID
 	p.Release(s, 1, 2, 3)
 	p.QoS2(s, 1, "a/b", "5")
-	want := []string{"1", "2", "3", "4", "5"}
+	want := []string{"1", "2", "3", "4", "5", "5"}
 	for _, q := range queues {
 		_, in := brokertest.Consume(t, c, q, kernel.ConsumerOptions{AutoSettle: true}, 100)
 		if got := in.Wait(t, len(want)); !slices.Equal(got, want) {
@@ -121,12 +122,12 @@ func TestQoS2InNonPersistentSession(t *testing.T) {
 	if n := p.QoS2(s, 2, "nobody", "x"); n != 0 {
 		t.Errorf("matched %d", n)
 	}
-	if n := p.QoS2(s, 2, "q", "x"); n != 0 { // a duplicate, regardless of the payload
+	if n := p.QoS2(s, 2, "q", "3"); n != 1 { // no duplicate, because it has another topic and payload
 		t.Errorf("matched %d", n)
 	}
 
 	_, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 100)
-	if got := in.Wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
+	if got := in.Wait(t, 3); !slices.Equal(got, []string{"1", "2", "3"}) {
 		t.Errorf("%q", got)
 	}
 	if names := sessionStore(t, b).Sessions(); len(names) > 0 {
@@ -152,7 +153,12 @@ func TestQoS2WithoutStoredTargets(t *testing.T) {
 		p.QoS2(s, 7, "t", "1")
 		detach(s, time.Hour)
 	}
-	live.Wait(t, 1)
+
+	s, _ := attach(t, c, "c", false, time.Hour)
+	p.QoS2(s, 7, "t", "2") // the client has forgotten the ID
+	if got, want := live.Wait(t, 2), []string{"t=1", "t=2"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }
 
 // TestPacketIDsAreBounded checks that unreleased packet IDs are limited per session and in

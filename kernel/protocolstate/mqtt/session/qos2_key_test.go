@@ -2,9 +2,18 @@ package session
 
 import (
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
+
+// Digests are stored, so another result would turn the resends that follow an upgrade into duplicates.
+func TestDigestStaysTheSame(t *testing.T) {
+	const want uint64 = 0xbef8aeee5f4b6bb7
+	if got := digestOf("meter/7", time.Second, []byte("21.5")); got != want {
+		t.Errorf("digest = %#x, want %#x", got, want)
+	}
+}
 
 // A resend may find an inbox that the first attempt did not, or miss one that it found.
 func TestInboxDoesNotChangeOtherParts(t *testing.T) {

@@ -118,7 +118,11 @@ func (r *record) postpone(d time.Duration) {
 	r.dirty = true
 }
 
-func (r *record) dropResumeState() { r.ResumeState, r.PacketIds = nil, nil }
+func (r *record) dropResumeState() {
+	r.ResumeState = nil
+	r.PacketIds = nil
+	r.PacketDigests = nil
+}
 
 // exists reports whether there is a session to resume.
 func (r *record) exists() bool { return r.Epoch != 0 && !r.Ended }

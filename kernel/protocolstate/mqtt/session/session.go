@@ -283,9 +283,11 @@ func (s *Session) Detach(e Ending) {
 		Reason:   cmp.Or(e.Reason, ReasonConnectionLost),
 		DropWill: e.DropWill,
 	}
-	updated, packetIDs := s.stopQoS2()
+	updated, packetIDs, digests := s.stopQoS2()
 	if e.Expiry > 0 {
-		req.ResumeState, req.PacketIds = e.State, packetIDs
+		req.ResumeState = e.State
+		req.PacketIds = packetIDs
+		req.PacketDigests = digests
 	}
 
 	ctx, cancel := context.WithTimeout(s.service.ctx, detachWait)

@@ -78,7 +78,7 @@ func (d *Decoder) DedupID() (id kernel.DedupID) {
 // PacketID reads an MQTT packet ID.
 func (d *Decoder) PacketID() uint16 { return uint16(d.UpTo(1<<16 - 1)) }
 
-// idempotencyKey decodes the output of AppendQoS2Section after the kind byte.
+// idempotencyKey decodes the output of appendPacketID.
 func (d *Decoder) idempotencyKey() kernel.IdempotencyKey {
 	return kernel.IdempotencyKey{Session: d.String(), PacketID: d.PacketID(), Part: d.Byte(), Epoch: d.Uint()}
 }

@@ -22,6 +22,8 @@ const (
 	SectionQoS2       = 5 // the next batch is an inbound QoS 2 publish
 	SectionID         = 6 // the batch that follows has a deduplication id
 	SectionSender     = 7 // the numbered appends of one sender; these sections come first
+	// sectionQoS2Digest is SectionQoS2 with the digest of the publish. A Reader reports it as SectionQoS2.
+	sectionQoS2Digest = 8
 
 	SectionTransaction = 30 // the next batch belongs to a transaction
 	SectionForward     = 31 // partitions keep the next batch for MQTT subscribers
@@ -178,6 +180,11 @@ func (r *Reader) Next() bool {
 	case SectionFirstSequence:
 		r.FirstSequence = r.firstSequence()
 		return r.Err() == nil
+	case sectionQoS2Digest:
+		r.Kind = SectionQoS2
+		r.Key = r.idempotencyKey()
+		r.Key.Digest = r.Uint64()
+		return r.Err() == nil
 	case SectionID:
 		r.Key.ID = r.DedupID()
 		return r.Err() == nil
@@ -205,9 +212,17 @@ func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
 // IDSize is the size of an ID section in bytes.
 const IDSize = 1 + len(kernel.DedupID{})
 
-// AppendQoS2Section appends the QoS 2 packet ID of the next batch.
+// AppendQoS2Section appends the QoS 2 packet ID of the next batch, and its digest if it has one.
 func AppendQoS2Section(dst []byte, k *kernel.IdempotencyKey) []byte {
-	dst = codec.AppendString(append(dst, SectionQoS2), k.Session)
+	if k.Digest == 0 {
+		return appendPacketID(append(dst, SectionQoS2), k)
+	}
+	dst = appendPacketID(append(dst, sectionQoS2Digest), k)
+	return binary.BigEndian.AppendUint64(dst, k.Digest)
+}
+
+func appendPacketID(dst []byte, k *kernel.IdempotencyKey) []byte {
+	dst = codec.AppendString(dst, k.Session)
 	dst = binary.AppendUvarint(dst, uint64(k.PacketID))
 	return binary.AppendUvarint(append(dst, k.Part), k.Epoch)
 }

@@ -19,14 +19,14 @@ import (
 )
 
 func TestFormatOfEntries(t *testing.T) {
-	formats.Golden(t, "entries", func(version.Number) map[string][]byte {
+	formats.Golden(t, "entries", func(v version.Number) map[string][]byte {
 		topic, id := kernel.TopicID{1}, kernel.QoS2ID{PacketID: 2, Count: 3}
 		put := PutCommand([]kernel.KV{{Key: []byte("a"), Value: []byte("v")}, {Key: []byte("b")}, {Key: []byte("c"), UpTo: 4}})
 		copied, err := CopyCommand(1, &Copy{From: 2, To: 9, Start: 3, Epoch: 4}, 5)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return map[string][]byte{
+		samples := map[string][]byte{
 			"header":             entry.Header{Time: 1, Boot: 2, Counter: 3, Term: 4}.Append(nil),
 			"section batch":      append(entry.AppendBatchPrefix(nil, []PartitionID{1, 2}, len("batch")), "batch"...),
 			"section settlement": entry.AppendSettlementSection(nil, 1, 2, []byte("settlement")),
@@ -78,6 +78,11 @@ func TestFormatOfEntries(t *testing.T) {
 			"withdraw split": WithdrawSplitCommand(2),
 			"copy":           copied,
 		}
+		if v >= version.V3 {
+			key := &kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Digest: 4}
+			samples["section QoS 2 with a digest"] = entry.AppendQoS2Section(nil, key)
+		}
+		return samples
 	})
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -21,9 +22,15 @@ const maxSession = 2 * MaxName
 type packetIDTable struct {
 	epoch      uint64                   // the session epoch that may change the table
 	sequence   uint64                   // of its last SessionUpdate
-	used       map[uint16]uint64        // see Machine.PacketIDs
+	used       map[uint16]InboundID     // by packet ID
 	deliveries map[uint16]*qos2Delivery // by packet ID
 	copies     []uint32                 // the groups that splits have given a copy of the table
+}
+
+// InboundID is what a data group has stored under an inbound packet ID.
+type InboundID struct {
+	Parts  uint64 // has a bit for every stored kernel.IdempotencyKey.Part
+	Digest uint64 // the kernel.IdempotencyKey.Digest of the publish; 0 if it had none
 }
 
 // packetIDTables maps session names to their tables. A table lasts until its session is
@@ -61,7 +68,7 @@ func (t *packetIDTable) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(t.used)))
 	for _, packetID := range slices.Sorted(maps.Keys(t.used)) {
 		b = binary.AppendUvarint(b, uint64(packetID))
-		b = binary.AppendUvarint(b, t.used[packetID])
+		b = binary.AppendUvarint(b, t.used[packetID].Parts)
 	}
 	return b
 }
@@ -77,15 +84,53 @@ func (t *packetIDTable) decode(d *entry.Decoder) {
 	t.epoch, t.sequence = d.Uint(), d.Uint()
 	for n := d.CountOf(2); n > 0 && d.Err() == nil; n-- {
 		packetID := d.PacketID()
-		t.use(packetID, d.Uint())
+		t.use(packetID, InboundID{Parts: d.Uint()})
 	}
 }
 
-func (t *packetIDTable) use(packetID uint16, parts uint64) {
-	if t.used == nil {
-		t.used = make(map[uint16]uint64)
+// appendDigests encodes the inbound packet IDs that have a digest, by session and packet ID.
+func (ts packetIDTables) appendDigests(b []byte) []byte {
+	var with []string
+	for session, t := range ts {
+		if len(t.used) > 0 {
+			with = append(with, session)
+		}
 	}
-	t.used[packetID] = parts
+
+	slices.Sort(with)
+	for _, session := range with {
+		used := ts[session].used
+		packetIDs := slices.Sorted(maps.Keys(used))
+		packetIDs = slices.DeleteFunc(packetIDs, func(id uint16) bool { return used[id].Digest == 0 })
+		if len(packetIDs) == 0 {
+			continue
+		}
+
+		b = binary.AppendUvarint(codec.AppendString(b, session), uint64(len(packetIDs)))
+		for _, packetID := range packetIDs {
+			b = binary.AppendUvarint(b, uint64(packetID))
+			b = binary.BigEndian.AppendUint64(b, used[packetID].Digest)
+		}
+	}
+	return b
+}
+
+// decodeDigests reads the output of appendDigests, after that of appendTo.
+func (ts packetIDTables) decodeDigests(d *entry.Decoder) {
+	for len(d.B) > 0 && d.Err() == nil {
+		t := ts.of(d.String())
+		for n := d.CountOf(9); n > 0 && d.Err() == nil; n-- {
+			packetID := d.PacketID()
+			t.use(packetID, InboundID{Parts: t.used[packetID].Parts, Digest: d.Uint64()})
+		}
+	}
+}
+
+func (t *packetIDTable) use(packetID uint16, id InboundID) {
+	if t.used == nil {
+		t.used = make(map[uint16]InboundID)
+	}
+	t.used[packetID] = id
 }
 
 func (t *packetIDTable) release(d *entry.Decoder) {
@@ -200,9 +245,9 @@ func (m *Machine) admitPacketID() (ok bool, err error) {
 		return false, ErrFenced
 	}
 	t, part := m.packetIDs.of(key.Session), uint64(1)<<key.Part
-	parts := t.used[key.PacketID]
-	t.use(key.PacketID, parts|part)
-	return parts&part == 0, nil
+	stored := t.used[key.PacketID]
+	t.use(key.PacketID, InboundID{Parts: stored.Parts | part, Digest: cmp.Or(stored.Digest, key.Digest)})
+	return stored.Parts&part == 0, nil
 }
 
 // checkKey rejects a key that cannot be logged.
@@ -220,9 +265,8 @@ func (m *Machine) IsFenced(session string, epoch uint64) bool {
 	return m.packetIDs.epoch(session) != epoch
 }
 
-// PacketIDs returns a copy of a session's inbound packet IDs in use, each with a bit for
-// every stored kernel.IdempotencyKey.Part.
-func (m *Machine) PacketIDs(session string) map[uint16]uint64 {
+// PacketIDs returns a copy of a session's inbound packet IDs in use.
+func (m *Machine) PacketIDs(session string) map[uint16]InboundID {
 	m.Lock()
 	defer m.Unlock()
 	if t := m.packetIDs[session]; t != nil {

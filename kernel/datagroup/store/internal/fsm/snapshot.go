@@ -28,6 +28,7 @@ const (
 	partInboundQoS2   = 20
 	partOutboundQoS2  = 21
 	partQoS2Copies    = 22
+	partQoS2Digests   = 23
 	partTransactions  = 30
 	partIDs           = 40
 )
@@ -126,6 +127,9 @@ func (m *Machine) Snapshot() *Snapshot {
 	s.tail = codec.AppendBytes(append(s.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
 	if copies := m.packetIDs.appendCopies(nil); copies != nil {
 		s.tail = codec.AppendBytes(append(s.tail, partQoS2Copies), copies)
+	}
+	if digests := m.packetIDs.appendDigests(nil); digests != nil {
+		s.tail = codec.AppendBytes(append(s.tail, partQoS2Digests), digests)
 	}
 	s.transactions = m.snapshotTransactions()
 	s.ids = m.DedupIDs.Snapshot()
@@ -465,6 +469,8 @@ func (m *Machine) decodeParts(d *entry.Decoder) {
 			m.packetIDs.decodeCopies(part)
 		case partInboundQoS2:
 			m.packetIDs.decode(part)
+		case partQoS2Digests:
+			m.packetIDs.decodeDigests(part)
 		case partOutboundQoS2:
 			m.decodeQoS2(part)
 		case partTransactions:

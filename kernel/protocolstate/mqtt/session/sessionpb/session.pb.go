@@ -48,6 +48,7 @@ type Session struct {
 	DetachedAt         int64                  `protobuf:"varint,18,opt,name=detached_at,json=detachedAt,proto3" json:"detached_at,omitempty"`                         // 0 while attached
 	RetryAt            int64                  `protobuf:"varint,19,opt,name=retry_at,json=retryAt,proto3" json:"retry_at,omitempty"`                                  // when the outbox or the cleanup is due
 	Failures           uint32                 `protobuf:"varint,20,opt,name=failures,proto3" json:"failures,omitempty"`                                               // of the oldest message in the outbox
+	PacketDigests      []uint64               `protobuf:"fixed64,21,rep,packed,name=packet_digests,json=packetDigests,proto3" json:"packet_digests,omitempty"`        // one for each of packet_ids; empty before cluster version 3
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -220,6 +221,13 @@ func (x *Session) GetFailures() uint32 {
 		return x.Failures
 	}
 	return 0
+}
+
+func (x *Session) GetPacketDigests() []uint64 {
+	if x != nil {
+		return x.PacketDigests
+	}
+	return nil
 }
 
 // Attachment identifies one use of a session by a connection.
@@ -826,7 +834,8 @@ type AttachResponse struct {
 	InboxRevision   uint64                 `protobuf:"varint,9,opt,name=inbox_revision,json=inboxRevision,proto3" json:"inbox_revision,omitempty"`       // a catalog revision at which inbox_topic existed
 	InboxDeliveries []*Delivery            `protobuf:"bytes,10,rep,name=inbox_deliveries,json=inboxDeliveries,proto3" json:"inbox_deliveries,omitempty"` // outbound QoS 2; partition is the subscription's number
 	// If set, nothing was done: at this catalog revision another data group has the slot.
-	MovedAt       uint64 `protobuf:"varint,11,opt,name=moved_at,json=movedAt,proto3" json:"moved_at,omitempty"`
+	MovedAt       uint64   `protobuf:"varint,11,opt,name=moved_at,json=movedAt,proto3" json:"moved_at,omitempty"`
+	PacketDigests []uint64 `protobuf:"fixed64,12,rep,packed,name=packet_digests,json=packetDigests,proto3" json:"packet_digests,omitempty"` // see Session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -938,6 +947,13 @@ func (x *AttachResponse) GetMovedAt() uint64 {
 	return 0
 }
 
+func (x *AttachResponse) GetPacketDigests() []uint64 {
+	if x != nil {
+		return x.PacketDigests
+	}
+	return nil
+}
+
 type DetachRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Holder        *Holder                `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"`
@@ -946,6 +962,7 @@ type DetachRequest struct {
 	DropWill      bool                   `protobuf:"varint,4,opt,name=drop_will,json=dropWill,proto3" json:"drop_will,omitempty"`
 	ResumeState   []byte                 `protobuf:"bytes,5,opt,name=resume_state,json=resumeState,proto3,oneof" json:"resume_state,omitempty"` // absent: keep the stored one
 	PacketIds     []uint32               `protobuf:"varint,6,rep,packed,name=packet_ids,json=packetIds,proto3" json:"packet_ids,omitempty"`
+	PacketDigests []uint64               `protobuf:"fixed64,7,rep,packed,name=packet_digests,json=packetDigests,proto3" json:"packet_digests,omitempty"` // see Session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1018,6 +1035,13 @@ func (x *DetachRequest) GetResumeState() []byte {
 func (x *DetachRequest) GetPacketIds() []uint32 {
 	if x != nil {
 		return x.PacketIds
+	}
+	return nil
+}
+
+func (x *DetachRequest) GetPacketDigests() []uint64 {
+	if x != nil {
+		return x.PacketDigests
 	}
 	return nil
 }
@@ -1396,7 +1420,8 @@ type GroupState struct {
 	Group         *Location              `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	PacketIds     map[uint32]uint64      `protobuf:"bytes,2,rep,name=packet_ids,json=packetIds,proto3" json:"packet_ids,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Deliveries    []*Delivery            `protobuf:"bytes,3,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
-	Copies        []uint32               `protobuf:"varint,4,rep,packed,name=copies,proto3" json:"copies,omitempty"` // see store.Replica.SessionCopies
+	Copies        []uint32               `protobuf:"varint,4,rep,packed,name=copies,proto3" json:"copies,omitempty"`                                                                                                         // see store.Replica.SessionCopies
+	PacketDigests map[uint32]uint64      `protobuf:"bytes,5,rep,name=packet_digests,json=packetDigests,proto3" json:"packet_digests,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // of those packet_ids that have one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1455,6 +1480,13 @@ func (x *GroupState) GetDeliveries() []*Delivery {
 func (x *GroupState) GetCopies() []uint32 {
 	if x != nil {
 		return x.Copies
+	}
+	return nil
+}
+
+func (x *GroupState) GetPacketDigests() map[uint32]uint64 {
+	if x != nil {
+		return x.PacketDigests
 	}
 	return nil
 }
@@ -1677,7 +1709,7 @@ var File_kernel_protocolstate_mqtt_session_sessionpb_session_proto protoreflect.
 
 const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "" +
 	"\n" +
-	"9kernel/protocolstate/mqtt/session/sessionpb/session.proto\x12\x0ftrivium.session\x1a\x1ckernel/kernelpb/kernel.proto\"\xa5\x05\n" +
+	"9kernel/protocolstate/mqtt/session/sessionpb/session.proto\x12\x0ftrivium.session\x1a\x1ckernel/kernelpb/kernel.proto\"\xcc\x05\n" +
 	"\aSession\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x1a\n" +
@@ -1704,7 +1736,8 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\vdetached_at\x18\x12 \x01(\x03R\n" +
 	"detachedAt\x12\x19\n" +
 	"\bretry_at\x18\x13 \x01(\x03R\aretryAt\x12\x1a\n" +
-	"\bfailures\x18\x14 \x01(\rR\bfailures\"T\n" +
+	"\bfailures\x18\x14 \x01(\rR\bfailures\x12%\n" +
+	"\x0epacket_digests\x18\x15 \x03(\x06R\rpacketDigests\"T\n" +
 	"\n" +
 	"Attachment\x12\x1e\n" +
 	"\n" +
@@ -1763,7 +1796,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\x05clean\x18\x05 \x01(\bR\x05clean\x12\x16\n" +
 	"\x06expiry\x18\x06 \x01(\x03R\x06expiry\x12)\n" +
 	"\x04will\x18\a \x01(\v2\x15.trivium.session.WillR\x04will\x12\x18\n" +
-	"\aversion\x18\b \x01(\tR\aversion\"\xbf\x03\n" +
+	"\aversion\x18\b \x01(\tR\aversion\"\xe6\x03\n" +
 	"\x0eAttachResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\apresent\x18\x02 \x01(\bR\apresent\x12\x18\n" +
@@ -1778,7 +1811,8 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\x0einbox_revision\x18\t \x01(\x04R\rinboxRevision\x12D\n" +
 	"\x10inbox_deliveries\x18\n" +
 	" \x03(\v2\x19.trivium.session.DeliveryR\x0finboxDeliveries\x12\x19\n" +
-	"\bmoved_at\x18\v \x01(\x04R\amovedAt\"\xe5\x01\n" +
+	"\bmoved_at\x18\v \x01(\x04R\amovedAt\x12%\n" +
+	"\x0epacket_digests\x18\f \x03(\x06R\rpacketDigests\"\x8c\x02\n" +
 	"\rDetachRequest\x12/\n" +
 	"\x06holder\x18\x01 \x01(\v2\x17.trivium.session.HolderR\x06holder\x12\x16\n" +
 	"\x06expiry\x18\x02 \x01(\x03R\x06expiry\x12\x16\n" +
@@ -1786,7 +1820,8 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\tdrop_will\x18\x04 \x01(\bR\bdropWill\x12&\n" +
 	"\fresume_state\x18\x05 \x01(\fH\x00R\vresumeState\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"packet_ids\x18\x06 \x03(\rR\tpacketIdsB\x0f\n" +
+	"packet_ids\x18\x06 \x03(\rR\tpacketIds\x12%\n" +
+	"\x0epacket_digests\x18\a \x03(\x06R\rpacketDigestsB\x0f\n" +
 	"\r_resume_state\"]\n" +
 	"\x10RenewWillRequest\x12/\n" +
 	"\x06holder\x18\x01 \x01(\v2\x17.trivium.session.HolderR\x06holder\x12\x18\n" +
@@ -1816,7 +1851,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\arelease\x18\x04 \x03(\rR\arelease\x123\n" +
 	"\areserve\x18\x05 \x03(\v2\x19.trivium.session.DeliveryR\areserve\x125\n" +
 	"\bcomplete\x18\x06 \x03(\v2\x19.trivium.session.DeliveryR\bcomplete\x12\x1a\n" +
-	"\bsequence\x18\a \x01(\x04R\bsequence\"\x99\x02\n" +
+	"\bsequence\x18\a \x01(\x04R\bsequence\"\xb2\x03\n" +
 	"\n" +
 	"GroupState\x12/\n" +
 	"\x05group\x18\x01 \x01(\v2\x19.trivium.session.LocationR\x05group\x12I\n" +
@@ -1825,10 +1860,14 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\n" +
 	"deliveries\x18\x03 \x03(\v2\x19.trivium.session.DeliveryR\n" +
 	"deliveries\x12\x16\n" +
-	"\x06copies\x18\x04 \x03(\rR\x06copies\x1a<\n" +
+	"\x06copies\x18\x04 \x03(\rR\x06copies\x12U\n" +
+	"\x0epacket_digests\x18\x05 \x03(\v2..trivium.session.GroupState.PacketDigestsEntryR\rpacketDigests\x1a<\n" +
 	"\x0ePacketIdsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc8\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a@\n" +
+	"\x12PacketDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xc8\x01\n" +
 	"\bDelivery\x12\x1b\n" +
 	"\tpacket_id\x18\x01 \x01(\rR\bpacketId\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1a\n" +
@@ -1875,7 +1914,7 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(
 	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescData
 }
 
-var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_goTypes = []any{
 	(*Session)(nil),                    // 0: trivium.session.Session
 	(*Attachment)(nil),                 // 1: trivium.session.Attachment
@@ -1899,17 +1938,18 @@ var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_goTypes = []a
 	(*Counts)(nil),                     // 19: trivium.session.Counts
 	nil,                                // 20: trivium.session.SubscribeResponse.ErrorsEntry
 	nil,                                // 21: trivium.session.GroupState.PacketIdsEntry
-	(*kernelpb.Record)(nil),            // 22: trivium.kernel.Record
-	(*kernelpb.ShareGroupAddress)(nil), // 23: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Error)(nil),             // 24: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),             // 25: trivium.kernel.Empty
+	nil,                                // 22: trivium.session.GroupState.PacketDigestsEntry
+	(*kernelpb.Record)(nil),            // 23: trivium.kernel.Record
+	(*kernelpb.ShareGroupAddress)(nil), // 24: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Error)(nil),             // 25: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),             // 26: trivium.kernel.Empty
 }
 var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_depIdxs = []int32{
 	1,  // 0: trivium.session.Session.attachment:type_name -> trivium.session.Attachment
 	2,  // 1: trivium.session.Session.groups:type_name -> trivium.session.Location
 	4,  // 2: trivium.session.Session.will:type_name -> trivium.session.Will
 	5,  // 3: trivium.session.Session.outbox:type_name -> trivium.session.Message
-	22, // 4: trivium.session.Will.record:type_name -> trivium.kernel.Record
+	23, // 4: trivium.session.Will.record:type_name -> trivium.kernel.Record
 	4,  // 5: trivium.session.Message.will:type_name -> trivium.session.Will
 	1,  // 6: trivium.session.Holder.attachment:type_name -> trivium.session.Attachment
 	6,  // 7: trivium.session.AttachRequest.holder:type_name -> trivium.session.Holder
@@ -1929,39 +1969,40 @@ var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_depIdxs = []i
 	2,  // 21: trivium.session.GroupState.group:type_name -> trivium.session.Location
 	21, // 22: trivium.session.GroupState.packet_ids:type_name -> trivium.session.GroupState.PacketIdsEntry
 	17, // 23: trivium.session.GroupState.deliveries:type_name -> trivium.session.Delivery
-	23, // 24: trivium.session.Delivery.group:type_name -> trivium.kernel.ShareGroupAddress
-	24, // 25: trivium.session.SubscribeResponse.ErrorsEntry.value:type_name -> trivium.kernel.Error
-	7,  // 26: trivium.session.Manager.Attach:input_type -> trivium.session.AttachRequest
-	9,  // 27: trivium.session.Manager.Detach:input_type -> trivium.session.DetachRequest
-	11, // 28: trivium.session.Manager.Subscribe:input_type -> trivium.session.SubscribeRequest
-	11, // 29: trivium.session.Manager.Unsubscribe:input_type -> trivium.session.SubscribeRequest
-	13, // 30: trivium.session.Manager.AddGroup:input_type -> trivium.session.AddGroupRequest
-	10, // 31: trivium.session.Manager.RenewWill:input_type -> trivium.session.RenewWillRequest
-	18, // 32: trivium.session.Manager.Count:input_type -> trivium.session.Query
-	14, // 33: trivium.session.Manager.Usage:input_type -> trivium.session.UsageRequest
-	15, // 34: trivium.session.PacketIDs.Fence:input_type -> trivium.session.PacketIDRequest
-	15, // 35: trivium.session.PacketIDs.Update:input_type -> trivium.session.PacketIDRequest
-	15, // 36: trivium.session.PacketIDs.Forget:input_type -> trivium.session.PacketIDRequest
-	1,  // 37: trivium.session.Peer.Disconnect:input_type -> trivium.session.Attachment
-	18, // 38: trivium.session.Peer.Traffic:input_type -> trivium.session.Query
-	8,  // 39: trivium.session.Manager.Attach:output_type -> trivium.session.AttachResponse
-	25, // 40: trivium.session.Manager.Detach:output_type -> trivium.kernel.Empty
-	12, // 41: trivium.session.Manager.Subscribe:output_type -> trivium.session.SubscribeResponse
-	25, // 42: trivium.session.Manager.Unsubscribe:output_type -> trivium.kernel.Empty
-	25, // 43: trivium.session.Manager.AddGroup:output_type -> trivium.kernel.Empty
-	25, // 44: trivium.session.Manager.RenewWill:output_type -> trivium.kernel.Empty
-	19, // 45: trivium.session.Manager.Count:output_type -> trivium.session.Counts
-	19, // 46: trivium.session.Manager.Usage:output_type -> trivium.session.Counts
-	16, // 47: trivium.session.PacketIDs.Fence:output_type -> trivium.session.GroupState
-	16, // 48: trivium.session.PacketIDs.Update:output_type -> trivium.session.GroupState
-	25, // 49: trivium.session.PacketIDs.Forget:output_type -> trivium.kernel.Empty
-	25, // 50: trivium.session.Peer.Disconnect:output_type -> trivium.kernel.Empty
-	19, // 51: trivium.session.Peer.Traffic:output_type -> trivium.session.Counts
-	39, // [39:52] is the sub-list for method output_type
-	26, // [26:39] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	22, // 24: trivium.session.GroupState.packet_digests:type_name -> trivium.session.GroupState.PacketDigestsEntry
+	24, // 25: trivium.session.Delivery.group:type_name -> trivium.kernel.ShareGroupAddress
+	25, // 26: trivium.session.SubscribeResponse.ErrorsEntry.value:type_name -> trivium.kernel.Error
+	7,  // 27: trivium.session.Manager.Attach:input_type -> trivium.session.AttachRequest
+	9,  // 28: trivium.session.Manager.Detach:input_type -> trivium.session.DetachRequest
+	11, // 29: trivium.session.Manager.Subscribe:input_type -> trivium.session.SubscribeRequest
+	11, // 30: trivium.session.Manager.Unsubscribe:input_type -> trivium.session.SubscribeRequest
+	13, // 31: trivium.session.Manager.AddGroup:input_type -> trivium.session.AddGroupRequest
+	10, // 32: trivium.session.Manager.RenewWill:input_type -> trivium.session.RenewWillRequest
+	18, // 33: trivium.session.Manager.Count:input_type -> trivium.session.Query
+	14, // 34: trivium.session.Manager.Usage:input_type -> trivium.session.UsageRequest
+	15, // 35: trivium.session.PacketIDs.Fence:input_type -> trivium.session.PacketIDRequest
+	15, // 36: trivium.session.PacketIDs.Update:input_type -> trivium.session.PacketIDRequest
+	15, // 37: trivium.session.PacketIDs.Forget:input_type -> trivium.session.PacketIDRequest
+	1,  // 38: trivium.session.Peer.Disconnect:input_type -> trivium.session.Attachment
+	18, // 39: trivium.session.Peer.Traffic:input_type -> trivium.session.Query
+	8,  // 40: trivium.session.Manager.Attach:output_type -> trivium.session.AttachResponse
+	26, // 41: trivium.session.Manager.Detach:output_type -> trivium.kernel.Empty
+	12, // 42: trivium.session.Manager.Subscribe:output_type -> trivium.session.SubscribeResponse
+	26, // 43: trivium.session.Manager.Unsubscribe:output_type -> trivium.kernel.Empty
+	26, // 44: trivium.session.Manager.AddGroup:output_type -> trivium.kernel.Empty
+	26, // 45: trivium.session.Manager.RenewWill:output_type -> trivium.kernel.Empty
+	19, // 46: trivium.session.Manager.Count:output_type -> trivium.session.Counts
+	19, // 47: trivium.session.Manager.Usage:output_type -> trivium.session.Counts
+	16, // 48: trivium.session.PacketIDs.Fence:output_type -> trivium.session.GroupState
+	16, // 49: trivium.session.PacketIDs.Update:output_type -> trivium.session.GroupState
+	26, // 50: trivium.session.PacketIDs.Forget:output_type -> trivium.kernel.Empty
+	26, // 51: trivium.session.Peer.Disconnect:output_type -> trivium.kernel.Empty
+	19, // 52: trivium.session.Peer.Traffic:output_type -> trivium.session.Counts
+	40, // [40:53] is the sub-list for method output_type
+	27, // [27:40] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_init() }
@@ -1976,7 +2017,7 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc), len(file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
