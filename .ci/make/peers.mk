@@ -14,13 +14,17 @@ test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Sp
 DIFFERENTIAL = $(USE_BIN) $(GO_TEST) -timeout 2h ./integration/peers/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
 
 .PHONY: test-differential
-test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2 and Kafka 4.4; PEER=rabbitmq or kafka selects one
-ifneq ($(PEER),kafka)
+test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2, Kafka 4.4 and Mosquitto; PEER=rabbitmq, kafka or mosquitto selects one
+ifeq ($(or $(PEER),mosquitto),mosquitto)
+	$(MAKE) clients
+	$(subst integration/peers/differential,integration/protocols/mqtt,$(DIFFERENTIAL)) -run MatchMosquitto -parallel 16
+endif
+ifeq ($(or $(PEER),rabbitmq),rabbitmq)
 	rabbitmq=$$(sh integration/peers/differential/install.sh) && $(DIFFERENTIAL) -run MatchRabbitMQ -parallel 100 -rabbitmq "$$rabbitmq" && \
 		$(subst integration/peers/differential,integration/protocols/amqp10,$(DIFFERENTIAL)) -run MatchRabbitMQ -parallel 16 -rabbitmq "$$rabbitmq" && \
 		$(USE_BIN) $(GO_TEST) ./integration/protocols/stomp -run MatchRabbitMQ -rabbitmq "$$rabbitmq"
 endif
-ifneq ($(PEER),rabbitmq)
+ifeq ($(or $(PEER),kafka),kafka)
 	kafka=$$(sh integration/peers/differential/kafka/install.sh) && $(DIFFERENTIAL) -run MatchKafka -parallel 16 -kafka "$$kafka"
 endif
 
