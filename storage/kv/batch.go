@@ -10,7 +10,8 @@ import (
 // Batch collects writes for one Commit. It is not safe for concurrent use and may be
 // reused after Reset. It retains keys and values, which must not change before Commit.
 type Batch struct {
-	ops []op
+	ops   []op
+	freed int64
 }
 
 type op struct {
@@ -47,8 +48,12 @@ func (b *Batch) Size() (n int) {
 	return n
 }
 
+// Freed estimates the bytes that Commit has deleted, and those of the large values that it has replaced.
+func (b *Batch) Freed() int64 { return b.freed }
+
 // Reset empties the batch.
 func (b *Batch) Reset() {
+	b.freed = 0
 	clear(b.ops)
 	b.ops = b.ops[:0]
 }
@@ -77,7 +82,7 @@ func (s *Store) Commit(b *Batch) error {
 	if err := s.CheckSpace(b.Size()); err != nil {
 		return err
 	}
-	tx := s.begin()
+	tx := s.begin(b)
 	defer func() { tx.discard() }()
 
 	for i := range b.ops {
@@ -85,7 +90,7 @@ func (s *Store) Commit(b *Batch) error {
 		err := o.apply(tx)
 		if errors.Is(err, badger.ErrTxnTooBig) {
 			if err = tx.commit(); err == nil {
-				tx = s.begin()
+				tx = s.begin(b)
 				err = o.apply(tx)
 			}
 		}
@@ -103,16 +108,17 @@ func (s *Store) Commit(b *Batch) error {
 type txn struct {
 	*badger.Txn
 	store   *Store
+	batch   *Batch
 	changes []blobChange // take effect on commit
 	deleted int64        // estimated size of the deleted entries, in bytes
 }
 
 type blobChange struct {
 	key []byte
-	id  blobID
+	blob
 }
 
-func (s *Store) begin() *txn { return &txn{Txn: s.db.NewTransaction(true), store: s} }
+func (s *Store) begin(b *Batch) *txn { return &txn{Txn: s.db.NewTransaction(true), store: s, batch: b} }
 
 func (tx *txn) put(storedKey []byte, o *op) error {
 	raw, meta, id, err := tx.store.blobs.encode(o.value, o.index)
@@ -123,7 +129,7 @@ func (tx *txn) put(storedKey []byte, o *op) error {
 		tx.store.blobs.remove(id)
 		return err
 	}
-	tx.track(o.key, id)
+	tx.track(o.key, blob{id, int64(len(o.value))})
 	return nil
 }
 
@@ -146,14 +152,14 @@ func (tx *txn) remove(storedKey []byte, o *op) error {
 	if err := tx.Delete(storedKey); err != nil {
 		return err
 	}
-	tx.track(o.key, 0)
+	tx.track(o.key, blob{})
 	return nil
 }
 
 // track records a write in tx.changes if the write creates a blob or may replace a blob.
-func (tx *txn) track(key []byte, id blobID) {
-	if id != 0 || len(tx.changes) > 0 || tx.store.blobs.byKey[string(key)] != 0 {
-		tx.changes = append(tx.changes, blobChange{key, id})
+func (tx *txn) track(key []byte, to blob) {
+	if to.id != 0 || len(tx.changes) > 0 || tx.store.blobs.byKey[string(key)].id != 0 {
+		tx.changes = append(tx.changes, blobChange{key, to})
 	}
 }
 
@@ -163,9 +169,10 @@ func (tx *txn) commit() error {
 		return err
 	}
 	for _, c := range tx.changes {
-		tx.store.blobs.assign(c.key, c.id)
+		tx.batch.freed += tx.store.blobs.assign(c.key, c.blob)
 	}
 	tx.changes = nil
+	tx.batch.freed += tx.deleted
 	if tx.deleted > 0 {
 		tx.store.noteDeleted(tx.deleted)
 	}

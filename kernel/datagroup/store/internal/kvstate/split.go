@@ -135,6 +135,7 @@ func (s *State) Remove(selectors []Selector, index uint64) error {
 	commit := func() error {
 		err := s.DB.Commit(&batch)
 		s.Dirty.add(removed) // a commit that fails may have deleted some
+		s.garbage.Add(batch.Freed())
 		batch.Reset()
 		removed = removed[:0]
 		return err
