@@ -54,8 +54,8 @@ type IdempotencyKey struct {
 	// Retried marks a publish whose sender keeps the message after a refusal, so a full queue makes no dead letter of
 	// it. As with Atomic, one full queue rejects it for all targets.
 	Retried bool
-	// UsesReserve marks an append of the delay service, whose messages free their disk space only by moving on. A disk
-	// alarm admits it while half of disk.low is free.
+	// UsesReserve marks an append that frees disk space in the end: one of the delay service, whose messages leave only by
+	// moving on, or the deletion of a retained message. A disk alarm admits it while half of disk.low is free.
 	UsesReserve bool
 	// IgnoresLimit marks a scheduled or delayed message that is due. It was confirmed long ago, so a full queue does
 	// not refuse it.

@@ -6,6 +6,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
+// MaxPayload is the size in bytes of the largest payload that every queue, topic and session can store.
+const MaxPayload = 16 << 20
+
 // Record is a message being published. The kernel copies it before the publish call
 // returns, so its slices and strings may alias the caller's network buffer.
 type Record = record.Record

@@ -13,7 +13,7 @@ import (
 //
 // So the two kinds take turns. If a leader has ended a stream under pressure while appends of the delay service were
 // queued, only those are sent for the next reserveTurn. Then all are sent again, which shows whether the pressure has ended.
-// Each kind keeps its order, and no publisher makes appends of both kinds.
+// Each kind keeps its order, and a publisher uses the reserve only while it has no append of the other kind in flight.
 
 // reserveTurn is as long as the leader holds a refused append.
 const reserveTurn = pressureWait

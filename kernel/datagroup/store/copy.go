@@ -48,7 +48,7 @@ func (rep *Replica) Copy(ctx context.Context, term uint64, p *Partition, c *Copy
 
 func (rep *Replica) appendCopy(ctx context.Context, term uint64, p *Partition, c *Copy) error {
 	if len(c.Batches) > rep.limits.RecordBytes {
-		return errTooLarge
+		return tooLarge(len(c.Batches), rep.limits.RecordBytes)
 	}
 	command, err := fsm.CopyCommand(p.ID(), c, rep.clock.wall())
 	if err != nil {

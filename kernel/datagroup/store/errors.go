@@ -22,5 +22,10 @@ var (
 		Code:   kernel.CodeUnavailable,
 		Detail: "failed to write the messages of non-durable queues to disk; see the node's log",
 	}
-	errTooLarge = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
 )
+
+// tooLarge returns the error for size bytes that exceed a limit derived from Limits.RecordBytes.
+func tooLarge(size, limit int) error {
+	return kernel.NewError(kernel.CodeTooLarge, "the message needs %d bytes, and at most %d can be stored; no setting raises that limit",
+		size, limit)
+}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"context"
 	"math"
 
@@ -58,7 +59,7 @@ func (rep *Replica) checkPut(entries []kernel.KV) error {
 		size += len(e.Key) + len(e.Value)
 	}
 	if size > rep.limits.RecordBytes {
-		return errTooLarge
+		return tooLarge(size, rep.limits.RecordBytes)
 	}
 	if err := rep.kv.DB.CheckSpace(size); err != nil {
 		return kernel.NewError(kernel.CodeUnavailable, "%v", err)
@@ -147,15 +148,29 @@ func (rep *Replica) publishWithKV(p publication, puts []kernel.KV) error {
 		size += record.EncodedSize(p.r)
 	}
 	if size > 2*rep.limits.RecordBytes {
-		return errTooLarge
+		return tooLarge(size, 2*rep.limits.RecordBytes)
 	}
 
 	if err := rep.checkKVSpace(size); err != nil {
 		return err
 	}
 
+	p.freesSpace = p.key.UsesReserve && size <= maxDeletionBytes && rep.deletesKey(puts)
 	p.command = fsm.PutCommand(puts)
 	return rep.publish(&p)
+}
+
+// maxDeletionBytes limits the record and the writes of a publish that a disk without a reserve still takes.
+const maxDeletionBytes = 4 << 10
+
+// deletesKey reports whether puts only delete a key that exists. Such a write frees space, and cannot be repeated
+// to fill the disk.
+func (rep *Replica) deletesKey(puts []kernel.KV) bool {
+	if len(puts) != 1 || puts[0].Value != nil {
+		return false
+	}
+	first, err := rep.FirstKey(puts[0].Key, puts[0].Key)
+	return err == nil && bytes.Equal(first, puts[0].Key)
 }
 
 // checkKVSpace refuses a publish whose KV writes of size bytes do not fit on the disk. It never returns CodeUnavailable,

@@ -560,6 +560,8 @@ type publication struct {
 	done    kernel.Completion
 	token   uint64
 	more    bool // see RecordOptions.More
+	// freesSpace exempts the publication from disk alarms; see Replica.deletesKey.
+	freesSpace bool
 }
 
 // publish implements all single-record appends.
@@ -610,7 +612,7 @@ func (p *proposer) append(pub *publication, most int) error {
 	if pub.set != nil {
 		n := record.EncodedSize(pub.r)
 		if n > most {
-			return errTooLarge
+			return tooLarge(n, most)
 		}
 		size += n
 	}
@@ -618,7 +620,9 @@ func (p *proposer) append(pub *publication, most int) error {
 	// The checks and the addition share one critical section. Otherwise two publishers could both take the last place
 	// in a queue with a length limit.
 	p.mu.Lock()
-	if err := p.admitAppend(pub.done, pub.key.UsesReserve); err != nil {
+	err := p.admitAppend(pub.done, pub.key.UsesReserve)
+	isExempt := err != nil && pub.freesSpace && kernel.CodeOf(err) == kernel.CodePressure
+	if err != nil && !isExempt {
 		p.mu.Unlock()
 		return err
 	}

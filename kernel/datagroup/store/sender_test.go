@@ -31,7 +31,7 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 	must(t, s.Append(set, numbered(1), sender, 1))
 	must(t, s.AppendBatch(part, batch(0), sender, 2))
 	must(t, s.AppendBatch(part, batch(9), sender, 3))
-	sender.Completed(4, kernel.Result{Offset: -1, Err: errTooLarge})
+	sender.Completed(4, kernel.Result{Offset: -1, Err: tooLarge(2, 1)})
 	sender.Completed(5, kernel.Result{Offset: -1, Unmatched: true})
 	must(t, s.Append(set, numbered(6), &Amended{To: sender, Err: kernel.ErrQueueFull}, 6))
 	must(t, s.Append(set, numbered(8), sender, 8)) // 7 is still in progress
@@ -41,7 +41,7 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 
 	got := s.fsm.SenderOutcomes(5, 1, 20)
 	want := []kernel.Result{
-		{Offset: -1}, {Offset: 1}, {Offset: -1, Err: &kernel.Error{Code: kernel.CodeSequenceGap}}, {Offset: -1, Err: errTooLarge},
+		{Offset: -1}, {Offset: 1}, {Offset: -1, Err: &kernel.Error{Code: kernel.CodeSequenceGap}}, {Offset: -1, Err: tooLarge(2, 1)},
 		{Offset: -1, Unmatched: true}, {Offset: -1, Err: kernel.ErrQueueFull}, {Offset: -1, Err: errUnknown}, {Offset: -1},
 	}
 

@@ -8,9 +8,10 @@ type publication struct {
 	Options
 	append appendOptions // of all its appends
 
-	generation uint64 // in transient.Service.Retains, if Retain is set
-	joined     bool   // a joint has taken over the generation
-	retry      bool   // see checkRetry
+	generation  uint64 // in transient.Service.Retains, if Retain is set
+	joined      bool   // a joint has taken over the generation
+	retry       bool   // see checkRetry
+	usesReserve bool   // see admitToTopic
 }
 
 // begin initializes pub, which must be zero. It must precede routing; see transient.Barrier. If opt.Retain is set, the

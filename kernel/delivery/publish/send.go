@@ -32,6 +32,7 @@ func (p *Publisher) send(
 		return 0, err
 	}
 
+	p.lastUsedReserve = pub.usesReserve
 	p.counters.Received(1, len(r.Value))
 	if len(route.skipped) > 0 {
 		p.s.reportSkips(p.tenant.Name(), p.client.Identity().User, route, pub.Retain)
@@ -210,8 +211,11 @@ func (p *Publisher) planRetain(pub *publication, name string, r *kernel.Record) 
 func (p *Publisher) prepare(pub *publication, r *kernel.Record, hasInboxes bool) error {
 	for i := range p.appends {
 		a := &p.appends[i]
-		if err := p.awaitRoomBriefly(&pub.append, a.group); err != nil {
-			return err
+		a.key.UsesReserve = pub.usesReserve
+		if !p.skipsQueue(a) {
+			if err := p.awaitRoomBriefly(&pub.append, a.group); err != nil {
+				return err
+			}
 		}
 
 		// The first append needs no separate check, because it fails by itself if its queue is full. That suffices only

@@ -20,7 +20,7 @@ func (p *Publisher) Transfers() { p.class = quota.Transfer }
 // admitRecord applies a storage quota to p.appends of r. A record that is not stored always passes.
 func (p *Publisher) admitRecord(pub *publication, st *quota.Storage, r *kernel.Record) error {
 	copies := countCopies(p.appends)
-	deletesRetained := pub.Retain && len(r.Value) == 0
+	deletesRetained := pub.deletesRetained(r)
 	if pub.Retain && !deletesRetained {
 		copies++
 	}

@@ -21,6 +21,8 @@ type Cursor struct {
 	tenant *metacache.Tenant
 	next   retainedpb.PageRequest
 	done   bool
+	// readsAlone keeps a cursor that visits many messages once from displacing those that subscribers share.
+	readsAlone bool
 }
 
 // Open returns a cursor for a valid filter that is not shared. The cursor skips messages that
@@ -38,7 +40,7 @@ func (s *Service) home(t *metacache.Tenant) retainedpb.RetainedClient {
 // messages. more reports whether others may follow. It calls admit before reading a message of
 // at least kernel.LargeDelivery bytes; if admit returns false, the next call starts with that
 // message. Without a leader it fails with CodeUnavailable after two seconds. After an error, the
-// messages returned with it are valid and Next can be called again.
+// messages returned with it are valid and Next can be called again. The caller must not change the messages.
 func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel.Retained, more bool, err error) {
 	if c.done {
 		return nil, false, nil
@@ -58,7 +60,7 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 			if !admit(int(m.Size)) {
 				return list, true, nil
 			}
-			if r.Record, ok, err = c.s.Again(c.tenant, r.Name, r.Version); err != nil {
+			if r.Record, ok, err = c.read(m); err != nil {
 				return list, true, err
 			}
 		}
@@ -69,6 +71,14 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 	}
 	c.next.From, c.done = page.Next, !page.More
 	return list, page.More, nil
+}
+
+// read returns the record of a large message of the current page.
+func (c *Cursor) read(m *retainedpb.Message) (r kernel.Record, ok bool, err error) {
+	if c.readsAlone {
+		return c.s.readVersion(c.tenant, m)
+	}
+	return c.s.readLarge(c.tenant, m)
 }
 
 func (c *Cursor) page() (*retainedpb.PageResponse, error) {
@@ -108,9 +118,33 @@ func (s *Service) Probe(ctx context.Context, t *metacache.Tenant, filters [][]by
 // Again rereads one version of a retained message. ok is false if it was replaced, deleted or
 // has expired. Without a leader it fails with CodeUnavailable after two seconds.
 func (s *Service) Again(t *metacache.Tenant, name string, version uint64) (r kernel.Record, ok bool, err error) {
-	req := &retainedpb.GetRequest{Scope: []byte(Scope(t)), Name: []byte(name), Version: version}
-	m, err := s.home(t).Get(s.ctx, req, rpc.WithTimeout(readTimeout))
-	return m.GetRecord().Kernel(), m.GetRecord() != nil, unavailable(err)
+	m, err := s.find(t, name)
+	switch {
+	case m == nil || m.Version != version:
+		return r, false, err
+	case m.Record != nil:
+		return m.Record.Kernel(), true, nil
+	}
+	return s.readLarge(t, m)
+}
+
+// find returns a topic's message as a page lists it, or nil if the topic has none.
+func (s *Service) find(t *metacache.Tenant, name string) (*retainedpb.Message, error) {
+	c := s.Open(t, name)
+	c.next.MaxMessages = 1
+	c.next.MaxBytes = 1
+	for {
+		page, err := c.page()
+		switch {
+		case err != nil:
+			return nil, unavailable(err)
+		case len(page.Messages) > 0:
+			return page.Messages[0], nil
+		case !page.More:
+			return nil, nil
+		}
+		c.next.From = page.Next
+	}
 }
 
 // Has reports whether a topic has a retained message. Errors: CodeInvalidName, and those of Cursor.Next.
@@ -118,20 +152,20 @@ func (s *Service) Has(t *metacache.Tenant, name string) (bool, error) {
 	if err := CheckTopic(name); err != nil {
 		return false, err
 	}
-
-	for cursor := s.Open(t, name); !cursor.done; {
-		list, _, err := cursor.Next(1, 1, func(int) bool { return true })
-		if err != nil || len(list) > 0 {
-			return len(list) > 0, err
-		}
-	}
-	return false, nil
+	m, err := s.find(t, name)
+	return m != nil, err
 }
 
 // Count returns the number of a tenant's retained messages.
 func (s *Service) Count(ctx context.Context, t *metacache.Tenant) (int, error) {
+	messages, _, err := s.Usage(ctx, t)
+	return int(messages), err
+}
+
+// Usage returns the number of a tenant's retained messages, and their size with their names.
+func (s *Service) Usage(ctx context.Context, t *metacache.Tenant) (messages, bytes int64, err error) {
 	count, err := s.home(t).Count(ctx, &retainedpb.CountRequest{Scope: []byte(Scope(t))})
-	return int(count.GetMessages()), unavailable(err)
+	return count.GetMessages(), count.GetBytes(), unavailable(err)
 }
 
 // unavailable turns CodeUnknown into CodeUnavailable, because a read has no effect.
@@ -161,6 +195,7 @@ func (s *Service) Browse(
 	const pageMessages, pageBytes = 256, 1 << 20
 	cursor := s.Open(c.Tenant(), filter)
 	cursor.next.From = []byte(after)
+	cursor.readsAlone = true
 
 	for !cursor.done && ctx.Err() == nil {
 		cursor.next.Newest = nil // there is no subscription to receive later messages

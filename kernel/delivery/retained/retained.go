@@ -51,6 +51,7 @@ type Config struct {
 type Service struct {
 	cfg      Config
 	budget   *Budget
+	large    largeReads
 	ctx      context.Context
 	cancel   context.CancelFunc
 	unwatch  func()
@@ -71,6 +72,7 @@ func New(cfg Config) *Service {
 	}
 
 	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), started: cfg.Now().UnixMilli()}
+	s.large.limit = l.Memory / largeShare
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*indexer]{Open: s.open, Run: (*indexer).run})
 	s.unwatch = cfg.View.Watch(s.watch)

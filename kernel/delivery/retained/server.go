@@ -109,7 +109,7 @@ func (ix *indexer) Count(ctx context.Context, req *retainedpb.CountRequest) (*re
 	if err != nil {
 		return nil, err
 	}
-	return &retainedpb.CountResponse{Messages: int64(x.Len())}, ix.checkTerm()
+	return &retainedpb.CountResponse{Messages: int64(x.Len()), Bytes: x.Bytes()}, ix.checkTerm()
 }
 
 // read returns a message, or nil if it is corrupt or has been deleted or expired meanwhile.

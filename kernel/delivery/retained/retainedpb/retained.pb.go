@@ -450,6 +450,7 @@ func (x *CountRequest) GetScope() []byte {
 type CountResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Messages      int64                  `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // of the messages and their names
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -491,6 +492,13 @@ func (x *CountResponse) GetMessages() int64 {
 	return 0
 }
 
+func (x *CountResponse) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 var File_kernel_delivery_retained_retainedpb_retained_proto protoreflect.FileDescriptor
 
 const file_kernel_delivery_retained_retainedpb_retained_proto_rawDesc = "" +
@@ -525,9 +533,10 @@ const file_kernel_delivery_retained_retainedpb_retained_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\"$\n" +
 	"\fCountRequest\x12\x14\n" +
-	"\x05scope\x18\x01 \x01(\fR\x05scope\"+\n" +
+	"\x05scope\x18\x01 \x01(\fR\x05scope\"A\n" +
 	"\rCountResponse\x12\x1a\n" +
-	"\bmessages\x18\x01 \x01(\x03R\bmessages2\xa5\x02\n" +
+	"\bmessages\x18\x01 \x01(\x03R\bmessages\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes2\xa5\x02\n" +
 	"\bRetained\x12E\n" +
 	"\x04Page\x12\x1d.trivium.retained.PageRequest\x1a\x1e.trivium.retained.PageResponse\x12>\n" +
 	"\x03Get\x12\x1c.trivium.retained.GetRequest\x1a\x19.trivium.retained.Message\x12H\n" +
