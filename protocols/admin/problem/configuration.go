@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -104,6 +106,25 @@ func sharedAddresses(status *kernel.ClusterStatus) (list []Problem) {
 		}
 	}
 	return list
+}
+
+// ofPacketLimit warns if this node's mqtt.max_packet admits messages that cannot be stored.
+func (s *Service) ofPacketLimit(context.Context) []Problem {
+	limit := s.broker.Settings().MaxMQTTPacket
+	if limit <= kernel.MaxPayload {
+		return nil
+	}
+
+	storable := humanize.IBytes(kernel.MaxPayload)
+	return []Problem{{
+		Kind:     PacketLimit,
+		Severity: Warning,
+		Node:     s.broker.Node.Identity.Node,
+		Title:    "MQTT clients may send messages that cannot be stored",
+		Message: fmt.Sprintf("mqtt.max_packet is %s, but a queue or persistent session stores a payload of at most %s. "+
+			"A larger message for one of them is refused.", humanize.IBytes(uint64(limit)), storable),
+		Advice: fmt.Sprintf("Lower mqtt.max_packet to %s, and let the publishers split larger payloads.", storable),
+	}}
 }
 
 // ofAnonymousUser warns if this node's access.anonymous_user does not exist.

@@ -65,6 +65,7 @@ const (
 	Loopback        Kind = "loopback_address"
 	SharedAddress   Kind = "shared_address"
 	AnonymousUser   Kind = "anonymous_user"
+	PacketLimit     Kind = "packet_limit"
 	NotFinalized    Kind = "not_finalized"
 	LostRecords     Kind = "lost_records"
 	Policy          Kind = "policy"
@@ -90,7 +91,7 @@ const (
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
 	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, FewNodes, Standby, SlowDisk, CriticalZone, Clock, Certificate,
-	OpenFiles, Loopback, SharedAddress, AnonymousUser, DefinitionsFile, NotFinalized,
+	OpenFiles, Loopback, SharedAddress, AnonymousUser, PacketLimit, DefinitionsFile, NotFinalized,
 	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
 	KeptHistory, FailingMessages, FullQueue, Discards, Refusals, OvertakenGroup, UnusedGroups, Policy, Unchecked,
 }
@@ -221,7 +222,7 @@ func (s *Service) run(v *survey) {
 	defer cancel()
 
 	checks := []func(context.Context) []Problem{
-		s.ofDefinitions, s.ofAnonymousUser, s.ofDrill, s.ofUpgrade,
+		s.ofDefinitions, s.ofAnonymousUser, s.ofPacketLimit, s.ofDrill, s.ofUpgrade,
 		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
 		s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 		s.ofPolicies, s.ofAttempts,

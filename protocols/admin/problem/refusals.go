@@ -27,7 +27,7 @@ var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
 	kernel.RefusalDenied:    {"are denied", "Correct the client's credentials or what it asks for, or grant the permission."},
 	kernel.RefusalQueueFull: {"are refused by a full queue", fullAdvice},
 	kernel.RefusalLimit: {"are refused by a limit",
-		"If the load is intended, raise the limit or quota that the clients are told."},
+		"If the load is intended, raise the setting or quota that the clients are told. If there is none, correct the clients."},
 	kernel.RefusalUnavailable: {"cannot be served",
 		"Remove the cause. Other problems may give its details."},
 	kernel.RefusalWaiting: {"wait for long",
