@@ -395,15 +395,11 @@ func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
 	t.Parallel()
 
 	const count = 3000
-	guide, err := os.ReadFile("../../../docs/guides/migrate-from-mosquitto.md")
-	harness.Must(t, err)
-	_, bridge, _ := strings.Cut(string(guide), "cat >> mosquitto.conf <<'END'\n")
-	bridge, _, _ = strings.Cut(bridge, "END")
 	node := harness.Start(t)
 
 	// The bridge connects when the node is back, and then finds the messages retained.
 	node.Stop()
-	peer := harness.StartMosquitto(t, strings.Replace(bridge, "127.0.0.1:1883", node.MQTT, 1)+"restart_timeout 1", "sys_interval 1")
+	peer := harness.StartMosquitto(t, bridgeOfGuide(t, node.MQTT), "sys_interval 1")
 	publisher := peer.DialMQTT(t, "publisher")
 	for _, n := range numbers(0, count) {
 		harness.WaitToken(t, publisher.Publish("config/"+n, 1, true, n))
@@ -419,6 +415,35 @@ func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
 		out, code := harness.Command(t, harness.Timeout, compare(node.Addresses)...)
 		return code == 0 && strings.Contains(out, "retained messages: 3000")
 	})
+}
+
+func TestBridgeOfTheGuideLeavesOutAnImageThatIsTooLarge(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	node := harness.Start(t)
+	node.Stop()
+	peer := harness.StartMosquitto(t, bridgeOfGuide(t, node.MQTT), "sys_interval 1")
+	publisher := peer.DialMQTT(t, "publisher")
+	harness.WaitToken(t, publisher.Publish("firmware/v2", 1, true, make([]byte, 20_000_000)))
+	harness.WaitToken(t, publisher.Publish("lamps/1", 1, true, "on"))
+
+	node.Run()
+
+	wait.Contains(t, "the retained messages", "lamps/1", func() string {
+		out, _ := harness.Command(t, harness.Timeout, "retained", "list", "--url", "http://"+node.HTTP)
+		return out
+	})
+	trivium(t, node.Addresses, 1, "firmware/v2: too large, with 20000000 bytes", "migrate", "mosquitto", "--compare", "mqtt://"+peer.MQTT)
+}
+
+// bridgeOfGuide returns the lines that the guide adds to Mosquitto's configuration, for a node at address.
+func bridgeOfGuide(t *testing.T, address string) string {
+	t.Helper()
+	guide, err := os.ReadFile("../../../docs/guides/migrate-from-mosquitto.md")
+	harness.Must(t, err)
+	_, bridge, _ := strings.Cut(string(guide), "cat >> mosquitto.conf <<'END'\n")
+	bridge, _, _ = strings.Cut(bridge, "END")
+	return strings.Replace(bridge, "127.0.0.1:1883", address, 1) + "restart_timeout 1"
 }
 
 // Mosquitto's ACL accepts every subscription, and then withholds the messages.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
@@ -33,7 +34,7 @@ const (
 	retainedIdle = time.Second
 	// maxListedTopics is how many differences a comparison names.
 	maxListedTopics = 20
-	// retainedPage and retainedBytes are the HTTP API's limits on the messages per page and the bytes per payload.
+	// retainedPage is the HTTP API's limit on the messages per page, and retainedBytes how much of a payload is compared.
 	retainedPage  = 500
 	retainedBytes = 8 << 20
 )
@@ -69,13 +70,7 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 		return err
 	}
 
-	for _, topic := range slices.Sorted(maps.Keys(theirs))[:min(len(theirs), maxListedTopics)] {
-		if differing[topic] {
-			m.report("%s: Trivium has another payload", topic)
-		} else {
-			m.report("%s: missing in Trivium", topic)
-		}
-	}
+	tooLarge := m.reportDifferences(theirs, differing)
 
 	same := total - len(theirs)
 	row := func(name string, theirs, ours int) [3]string {
@@ -90,6 +85,10 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 		return err
 	}
 
+	if tooLarge > 0 {
+		return fmt.Errorf("%d of Mosquitto's %d retained messages are left behind, of which %d are too large; "+
+			"without bridge_max_packet_size %d, such a message stops the bridge", len(theirs), total, tooLarge, kernel.MaxPayload)
+	}
 	if len(theirs) > 0 {
 		return fmt.Errorf(
 			"%d of Mosquitto's %d retained messages are left behind; "+
@@ -100,6 +99,30 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 	}
 	fmt.Fprintf(m.a.Out, "Trivium has all of Mosquitto's retained messages: %d\n", total)
 	return nil
+}
+
+// reportDifferences names the first of the messages that Trivium lacks or has with another payload. It names all that
+// are too large for the bridge, and returns their number.
+func (m *mosquittoImport) reportDifferences(theirs map[string]payloadDigest, differing map[string]bool) (tooLarge int) {
+	// packetOverhead is the most that a PUBLISH of MQTT 3.1.1 adds to its topic and payload, in bytes.
+	const packetOverhead = 9
+
+	listed := 0
+	for _, topic := range slices.Sorted(maps.Keys(theirs)) {
+		switch size := theirs[topic].size; {
+		case len(topic)+size+packetOverhead > kernel.MaxPayload:
+			tooLarge++
+			m.report("%s: too large, with %d bytes; Trivium takes packets of up to %d bytes", topic, size, kernel.MaxPayload)
+		case listed == maxListedTopics:
+		case differing[topic]:
+			listed++
+			m.report("%s: Trivium has another payload", topic)
+		default:
+			listed++
+			m.report("%s: missing in Trivium", topic)
+		}
+	}
+	return tooLarge
 }
 
 // eachRetained calls fn with the retained messages of the tenant.
