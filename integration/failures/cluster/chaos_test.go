@@ -93,6 +93,7 @@ func TestChaos(t *testing.T) {
 			}, s+round)
 
 			clustertest.ProduceBulk(t, a.Nodes(), 0, bulkRecords)
+			verifySizes := a.StartSizedLoad(s + round)
 			a.ChecksStatus = true
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
 			for i := 0; time.Now().Before(end) && !t.Failed(); i++ {
@@ -103,6 +104,7 @@ func TestChaos(t *testing.T) {
 				a.Inject(faults[rng.IntN(len(faults))])
 			}
 
+			verifySizes()
 			a.Verify()
 			clustertest.ReadBulk(t, a.Leader(), bulkRecords)
 			a.WantCleanStatus()

@@ -20,14 +20,17 @@ type message struct {
 	outcome
 }
 
-// padding follows the ID in a body.
+// padding follows the ID in a body; see paddingOf.
 const padding = "~"
 
-func (m *message) body() string { return m.id + strings.Repeat(padding, m.padding) }
+func (m *message) body() string { return m.id + paddingOf(m.padding) }
 
 func (m *message) size() int { return len(m.id) + m.padding }
 
-func idOf(body string) string { return strings.TrimRight(body, padding) }
+func idOf(body string) string {
+	id, _, _ := strings.Cut(body, padding)
+	return strings.Clone(id) // the journal must not keep a large body
+}
 
 func (m *message) isAcknowledged() bool { return m.answer == accepted || m.answer == unroutable }
 

@@ -173,6 +173,9 @@ func busyPlan(seed uint64) plan {
 		g.use(restartFromSnapshot)
 		g.use(stuckMessage)
 	}
+	if hasLargeMessages(seed) {
+		g.use(largeMessages)
+	}
 	for _, f := range outages {
 		g.use(f)
 	}
