@@ -1272,7 +1272,7 @@ paths:
           schema: {type: integer}
         - name: truncate
           in: query
-          description: Payload bytes per message. 64 KiB by default, and at most 8 MiB.
+          description: Payload bytes per message. 64 KiB by default, and at most 16 MiB.
           schema: {type: integer}
         - name: text
           in: query
@@ -1896,7 +1896,7 @@ paths:
           schema: {type: integer}
         - name: truncate
           in: query
-          description: Payload bytes per message. 64 KiB by default, and at most 8 MiB.
+          description: Payload bytes per message. 64 KiB by default, and at most 16 MiB.
           schema: {type: integer}
         - name: from
           in: query
@@ -1987,7 +1987,7 @@ paths:
           schema: {type: integer}
         - name: truncate
           in: query
-          description: Payload bytes per message. 64 KiB by default, and at most 8 MiB.
+          description: Payload bytes per message. 64 KiB by default, and at most 16 MiB.
           schema: {type: integer}
         - name: text
           in: query
@@ -2132,7 +2132,7 @@ paths:
           schema: {type: integer}
         - name: truncate
           in: query
-          description: Payload bytes per message. 64 KiB by default, and at most 8 MiB.
+          description: Payload bytes per message. 64 KiB by default, and at most 16 MiB.
           schema: {type: integer}
         - name: filter
           in: query

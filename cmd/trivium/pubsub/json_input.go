@@ -13,11 +13,16 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/textfile"
 )
 
-// maxJSONMessage limits the text of one message, in bytes.
-const maxJSONMessage = 256 << 20
+const (
+	// maxJSONMessage limits the text of one message, in bytes. It leaves room for the largest payload in Base64.
+	maxJSONMessage = 2 * kernel.MaxPayload
+	// A control character takes escapeBytes more than in the payload, as in \u0000. Those bytes do not count.
+	escapeBytes = 5
+)
 
 var errJSONTooLong = fmt.Errorf("the message is longer than %s", humanize.IBytes(maxJSONMessage))
 
@@ -53,10 +58,8 @@ func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, ou
 		}
 
 		m.line = line
-		select {
-		case out <- m:
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := Enqueue(ctx, out, m); err != nil {
+			return err
 		}
 	}
 }
@@ -98,19 +101,21 @@ func explainJSONError(err error) error {
 
 // lineCounter passes its input on, and finds the lines of offsets in it.
 type lineCounter struct {
-	in     io.Reader
-	offset int64 // of the first byte of ahead
-	line   int   // of that byte
-	ahead  bytes.Buffer
+	in      io.Reader
+	offset  int64 // of the first byte of ahead
+	line    int   // of that byte
+	ahead   bytes.Buffer
+	escapes int // about the number of escape sequences in ahead
 }
 
 // Read implements io.Reader.
 func (c *lineCounter) Read(p []byte) (int, error) {
-	if c.ahead.Len() > maxJSONMessage {
+	if c.ahead.Len()-escapeBytes*min(c.escapes, kernel.MaxPayload) > maxJSONMessage {
 		return 0, errJSONTooLong
 	}
 	n, err := c.in.Read(p)
 	c.ahead.Write(p[:n])
+	c.escapes += bytes.Count(p[:n], []byte(`\`))
 	return n, err
 }
 
@@ -118,6 +123,7 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 func (c *lineCounter) advanceTo(offset int64) {
 	passed := c.ahead.Next(int(max(offset-c.offset, 0)))
 	c.line += bytes.Count(passed, []byte("\n"))
+	c.escapes -= bytes.Count(passed, []byte(`\`))
 	c.offset += int64(len(passed))
 }
 

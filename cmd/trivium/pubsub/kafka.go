@@ -52,7 +52,8 @@ func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, er
 }
 
 func publishKafka(ctx context.Context, s *Server, to *Target, messages <-chan Outgoing) (int, error) {
-	c, err := dialKafka(ctx, s, kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(30*time.Second))
+	c, err := dialKafka(ctx, s, kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(30*time.Second),
+		kgo.MaxBufferedBytes(windowBytes))
 	if err != nil {
 		return 0, err
 	}

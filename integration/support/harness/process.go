@@ -280,8 +280,13 @@ func (p *Process) sentBytes(sockets string) (sum int64) {
 }
 
 // procValues returns the numbers in a file of /proc/PID whose lines have the form "name: value".
-func (p *Process) procValues(file string) map[string]int64 {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.PID(), file)) // the result is empty without /proc
+func (p *Process) procValues(file string) map[string]int64 { return procValues(p.PID(), file) }
+
+// PeakMemory returns the most resident memory that a running process has had, in bytes. It is 0 without /proc.
+func PeakMemory(pid int) int64 { return procValues(pid, "status")["VmHWM"] << 10 }
+
+func procValues(pid int, file string) map[string]int64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file)) // the result is empty without /proc
 	values := map[string]int64{}
 	for line := range strings.Lines(string(text)) {
 		if words := strings.Fields(line); len(words) >= 2 {

@@ -51,7 +51,7 @@ type LogPath struct {
 // MessageLimits bounds a response with messages.
 type MessageLimits struct {
 	Count    *int `query:"count"`    // The maximum number of messages: 50 by default, and at most 500.
-	Truncate *int `query:"truncate"` // Payload bytes per message. 64 KiB by default, and at most 8 MiB.
+	Truncate *int `query:"truncate"` // Payload bytes per message. 64 KiB by default, and at most 16 MiB.
 }
 
 // BrowseRequest reads a log without consuming.

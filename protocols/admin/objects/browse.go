@@ -58,7 +58,7 @@ func parseBrowseLimits(given api.MessageLimits) (l browseLimits, err error) {
 	if l.count, err = intParameter("count", given.Count, defaultBrowseCount, 1, maxBrowseCount); err != nil {
 		return l, err
 	}
-	l.truncate, err = intParameter("truncate", given.Truncate, defaultTruncate, 0, maxBrowseBytes)
+	l.truncate, err = intParameter("truncate", given.Truncate, defaultTruncate, 0, kernel.MaxPayload)
 	return l, err
 }
 

@@ -334,7 +334,7 @@ func pubCommand() *cobra.Command {
 			collector.Tune(ctx) // the heap is small, so Go's default would collect all the time
 
 			// The buffer lets the cases below send their one message before anything receives.
-			payloads := make(chan pubsub.Outgoing, 100)
+			payloads := pubsub.NewQueue()
 			badInput := make(chan error, 1) // the messages before it are still confirmed
 			switch {
 			case len(args) == 2 && file != "":
@@ -458,9 +458,7 @@ func readLines(ctx context.Context, cancel context.CancelCauseFunc, in io.Reader
 			line = bytes.TrimPrefix(line, []byte("\uFEFF"))
 		}
 
-		select {
-		case payloads <- pubsub.Outgoing{Payload: bytes.Clone(line)}:
-		case <-ctx.Done():
+		if pubsub.Enqueue(ctx, payloads, pubsub.Outgoing{Payload: bytes.Clone(line)}) != nil {
 			return
 		}
 	}

@@ -24,32 +24,11 @@ type RawList []json.RawMessage
 
 // Print prints a list in the selected output format.
 func (a *App) Print(rows RawList, columns []Column) error {
-	switch a.Format {
-	case "json":
-		if rows == nil {
-			rows = RawList{}
-		}
-		return a.printJSON(rows)
-	case "yaml":
-		list := make([]any, len(rows))
-		for i := range rows {
-			v, err := Decode(rows[i])
-			if err != nil {
-				return err
-			}
-			list[i] = v
-		}
-		return a.printYAML(list)
-	}
-
-	t := Table{oneWord: a.List.oneWord}
-	if !a.List.noHeaders {
-		t.AddTitles(columns)
-	}
-	if err := t.AddObjects(rows, columns); err != nil {
+	p := a.NewListPrinter(columns)
+	if err := p.Add(rows); err != nil {
 		return err
 	}
-	return t.Write(a.Out)
+	return p.Close()
 }
 
 // PrintOne prints one resource; as a table it is one line per field.

@@ -115,7 +115,7 @@ func countReplay(a *command.App, c *command.Client, req *api.ReplayRequest) erro
 	query := &api.SearchRequest{LogPath: req.LogPath, Conditions: req.Conditions, Unsettled: req.Unsettled}
 	query.Truncate = new(0)
 
-	count, err := eachMatchPage(c, query, 0, func(command.RawList) {})
+	count, err := eachMatchPage(c, query, 0, func(command.RawList) error { return nil })
 	if err != nil {
 		return err
 	}

@@ -21,28 +21,45 @@ func listRetained(a *command.App) *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.Verb("list [FILTER]", "List the retained messages that match an MQTT topic filter (default #)", 0, 1,
 		func(c *command.Client, args []string) error {
-			var rows command.RawList
-			more := false
-			err := eachRetained(a, c, cmp.Or(append(args, "#")...), func(row json.RawMessage) bool {
-				more = limit > 0 && len(rows) == limit
-				if !more {
-					rows = append(rows, row)
-				}
-				return !more
-			})
-			if err != nil {
-				return err
-			}
-
+			more, err := printRetained(a, c, cmp.Or(append(args, "#")...), limit)
 			if more {
 				fmt.Fprintf(cmd.ErrOrStderr(), "More than %d messages match; raise --limit or narrow the filter.\n", limit)
 			}
-			return a.PrintList(rows)
+			return err
 		})
 	cmd.Flags().IntVar(&limit, "limit", 1000, "list at most this many; 0 = no limit")
 	return a.AsList([]command.Column{
 		{"topic", "topic"}, {"qos", "qos"}, {"size", "payload_bytes"}, {"encoding", "payload_encoding"}, {"payload", "payload"},
 	}, cmd)
+}
+
+// printRetained prints up to limit retained messages, or all if that is 0, and reports whether more match. It prints each
+// as it comes, unless a flag needs the whole list.
+func printRetained(a *command.App, c *command.Client, filter string, limit int) (more bool, err error) {
+	needsAll := a.List.SortField != "" || a.List.OnlyNames
+	out := a.NewListPrinter(a.List.Columns)
+	var all command.RawList
+	var printErr error
+
+	err = eachRetained(a, c, filter, func(row json.RawMessage) bool {
+		switch {
+		case limit > 0 && len(all)+out.Rows() == limit:
+			more = true
+		case needsAll:
+			all = append(all, row)
+		default:
+			printErr = out.Add(command.RawList{row})
+		}
+		return !more && printErr == nil
+	})
+
+	switch err = cmp.Or(err, printErr); {
+	case err != nil && out.Rows() == 0:
+		return false, err
+	case needsAll:
+		return more, a.PrintList(all)
+	}
+	return more, cmp.Or(err, out.Close())
 }
 
 func deleteRetained(a *command.App) *cobra.Command {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
@@ -20,7 +21,7 @@ const (
 	searchPageSize = 500
 	// Payload bytes per message in a table and in the other formats.
 	tablePayloadBytes = 100
-	fullPayloadBytes  = 8 << 20
+	fullPayloadBytes  = kernel.MaxPayload
 	// A search that gets 429 or 503 is repeated until other searches or an election end.
 	searchAttempts   = 10
 	searchRetryDelay = time.Second
@@ -151,24 +152,26 @@ func printCursor(cursor string) {
 	}
 }
 
-// search prints up to limit matches. If the search fails, it still prints the matches found so far.
+// search prints up to limit matches, each page as it comes. If the search fails, it still prints the matches found so far.
 func search(a *command.App, c *command.Client, query *api.SearchRequest, limit int) error {
 	query.Truncate = new(shownPayload(a))
-	var found command.RawList
-	_, err := eachMatchPage(c, query, limit, func(matches command.RawList) { found = append(found, matches...) })
-	if err != nil && len(found) == 0 {
-		return err
-	}
-	printCursor(query.Cursor)
-	return errors.Join(err, a.Print(found, []command.Column{
+	out := a.NewListPrinter([]command.Column{
 		{"partition", "partition"}, {"offset", "offset"}, {"state", "state"}, {"routing-key", "routing_key"}, {"key", "key"},
 		{"size", "payload_bytes"}, {"payload", "payload"},
-	}))
+	})
+	found, err := eachMatchPage(c, query, limit, out.Add)
+	if err != nil && found == 0 {
+		return err
+	}
+
+	err = errors.Join(err, out.Close())
+	printCursor(query.Cursor)
+	return err
 }
 
 // eachMatchPage passes pages of matches to use until it has had limit matches or the search ends, and returns their number.
 // A limit of 0 means no limit. It leaves the cursor for the next page in query.Cursor.
-func eachMatchPage(c *command.Client, query *api.SearchRequest, limit int, use func(command.RawList)) (found int, err error) {
+func eachMatchPage(c *command.Client, query *api.SearchRequest, limit int, use func(command.RawList) error) (found int, err error) {
 	var undecoded int64
 	defer func() { printUndecoded(undecoded) }()
 	p := apiclient.NewProgress("searching", func(done, total int64) string {
@@ -182,7 +185,10 @@ func eachMatchPage(c *command.Client, query *api.SearchRequest, limit int, use f
 		if err := getSearchPage(c, api.SearchMessages.Call(*query), &page); err != nil {
 			return found, err
 		}
-		use(page.Messages)
+		p.Finish() // the output may go to the same terminal
+		if err := use(page.Messages); err != nil {
+			return found, err
+		}
 		found += len(page.Messages)
 		undecoded += page.Undecoded
 		query.Cursor = page.Cursor

@@ -3,7 +3,7 @@ import { request, withQuery } from "../api.js";
 import { bytes, plural } from "../format.js";
 import { saveFile } from "../json.js";
 
-const fullPayloadBytes = 8 << 20;
+const fullPayloadBytes = 16 << 20;
 const matchesPerRequest = 500;
 /** The browser holds the whole file in memory. */
 const maxFileBytes = 256 << 20;
