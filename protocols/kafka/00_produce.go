@@ -33,7 +33,8 @@ import (
 // v13: topics by ID
 //
 // A batch is stored as received, compressed or not, after it has passed the rules of
-// Kafka's LogValidator; kernel.Batch.Conform makes the rare exceptions. The response is sent after the commit, also with acks=1. With
+// Kafka's LogValidator; kernel.Batch.Conform makes the rare exceptions.
+// The response is sent after the commit, also with acks=1. With
 // acks=0 there is no response, and a failure closes the connection so that the client
 // refreshes its metadata. The request's timeout limits only the wait for a rate quota.
 //

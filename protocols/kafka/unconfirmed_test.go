@@ -41,7 +41,8 @@ func TestConnectionWithTooManyRefusedBatchesIsAnsweredAndClosed(t *testing.T) {
 	clear(batch[43:57]) // producer 0, epoch 0, sequence 0
 	req := produceRequest(9, "missing", [16]byte{}, -1, fixCRC(batch))
 	for i := range int32(maxRefusals) {
-		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.ProduceRequestTopicPartition{Partition: i + 1, Records: batch})
+		partition := kmsg.ProduceRequestTopicPartition{Partition: i + 1, Records: batch}
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, partition)
 	}
 
 	resp := ask[*kmsg.ProduceResponse](p, req)

@@ -45,10 +45,10 @@ var batchForms = map[string]batchForm{
 	"linked lz4 blocks":  compressed(kgo.CodecLz4, rawLz4Frame("\x40\x40\xc0", "\x00\x00\x00\x00")),
 	"lz4 without an end": compressed(kgo.CodecLz4, rawLz4Frame("\x60\x40\x82", "")),
 
-	"zstd of level 19":     compressed(kgo.CodecZstd, rawZstdFrame(23)),
-	"zstd of level 22":     compressed(kgo.CodecZstd, rawZstdFrame(27)),
-	"zstd beyond level 22": compressed(kgo.CodecZstd, rawZstdFrame(28)),
-	"two zstd frames":      compressed(kgo.CodecZstd, inTwoParts(rawZstdFrame(25))),
+	"zstd of level 19": compressed(kgo.CodecZstd, rawZstdFrame(23)),
+	"zstd of level 22": compressed(kgo.CodecZstd, rawZstdFrame(27)),
+	"zstd of 256 MiB":  compressed(kgo.CodecZstd, rawZstdFrame(28)),
+	"two zstd frames":  compressed(kgo.CodecZstd, inTwoParts(rawZstdFrame(25))),
 	"skippable zstd frame": compressed(kgo.CodecZstd, func(r *kafkaRun, data []byte) []byte {
 		return append([]byte("\x50\x2a\x4d\x18\x00\x00\x00\x00"), rawZstdFrame(20)(r, data)...)
 	}),

@@ -53,6 +53,7 @@ var neverZero = []string{
 	"TimeoutMillis", "RebalanceTimeoutMillis", // Kafka's answer would depend on its speed
 	"Fetch.HighWatermark",       // kmsg would write its tag in versions that lack it
 	"ShareFetch.GroupID",        // Kafka opens a session for a group that cannot exist
+	"AddOffsetsToTxn.Group",     // Kafka refuses only the commit that follows
 	"ReplicaID", "ReplicaState", // Kafka would take the client for its broker 0
 	"CreateTopics.ValidateOnly", "CreatePartitions.ValidateOnly", // the later steps need the topic as it is
 }
@@ -135,6 +136,9 @@ func (r *kafkaRun) ask(req carelessRequest) (resp kmsg.Response, ok bool) {
 	})
 	if req.zeroed != "" && code != noError {
 		code = "refused"
+	}
+	if code == kerr.TransactionAbortable.Message { // an intended difference
+		code = kerr.InvalidTxnState.Message
 	}
 	r.note("%s v%d zeroed=%s -> %s", kmsg.NameForKey(req.Key()), req.GetVersion(), req.zeroed, code)
 	return resp, code == noError
@@ -419,7 +423,7 @@ func (r *kafkaRun) joinWithHeartbeat() {
 	}); !ok {
 		return
 	}
-	r.askCarelessly(&kmsg.ShareFetchRequest{GroupID: &group, MemberID: new(member), MinBytes: 1, MaxBytes: 1 << 20, MaxRecords: 10})
+	r.askCarelessly(&kmsg.ShareFetchRequest{GroupID: &group, MemberID: new(member), MaxBytes: 1 << 20, MaxRecords: 10})
 	r.request(&kmsg.ShareAcknowledgeRequest{Version: 1, GroupID: &group, MemberID: new(member), ShareSessionEpoch: -1})
 }
 

@@ -103,7 +103,8 @@ func TestKafkaRules(t *testing.T) {
 		},
 		"AddingNoPartitionBeginsATransaction": func(r *kafkaRun, a, _ *producer) {
 			a.older = true
-			r.request(&kmsg.AddPartitionsToTxnRequest{TransactionalID: *a.transactionalID, ProducerID: a.id, ProducerEpoch: a.epoch})
+			id := *a.transactionalID
+			r.request(&kmsg.AddPartitionsToTxnRequest{TransactionalID: id, ProducerID: a.id, ProducerEpoch: a.epoch})
 			r.endTransaction(a, true)
 			r.expect("OK, OK CompleteCommit[]")
 		},
@@ -113,10 +114,10 @@ func TestKafkaRules(t *testing.T) {
 			r.expect("PRODUCER_FENCED")
 		},
 		"BatchIsStoredIfKafkasConsumerReadsIt": func(r *kafkaRun, _, _ *producer) {
-			unreadable := []string{"legacy lz4", "two lz4 frames", "linked lz4 blocks", "lz4 without an end", "zstd beyond level 22"}
+			refused := []string{"legacy lz4", "two lz4 frames", "linked lz4 blocks", "lz4 without an end", "zstd of 256 MiB"}
 			for form := range batchForms {
 				r.produceInForm(form)
-				r.expect(fmt.Sprint("stored=", !slices.Contains(unreadable, form)))
+				r.expect(fmt.Sprint("stored=", !slices.Contains(refused, form)))
 			}
 			r.noteStored()
 		},

@@ -27,7 +27,8 @@ func checkLargeIntegers(t *testing.T, publishAt, consumeAt harness.Addresses) {
 	queue, dead := harness.Name("jobs"), harness.Name("dead")
 	_, ch := consumeAt.DialAMQP(t)
 	harness.Declare(t, ch, dead)
-	_, err := ch.QueueDeclare(queue, true, false, false, false, args{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
+	deadLettering := args{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead}
+	_, err := ch.QueueDeclare(queue, true, false, false, false, deadLettering)
 	harness.Must(t, err)
 	conn, err := net.Dial("tcp", publishAt.AMQP)
 	harness.Must(t, err)

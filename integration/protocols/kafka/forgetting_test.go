@@ -54,11 +54,11 @@ func createServedTopic(t *testing.T, at harness.Addresses, topic string) {
 
 	c := dialRaw(t, at.Kafka)
 	wait.Equal(t, "error code of ListOffsets", 0, func() int16 {
-		partition := kmsg.ListOffsetsRequestTopicPartition{Timestamp: -1} // its leader epoch of 0 counts as unset
+		partitions := []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}} // its leader epoch of 0 counts as unset
 		return c.request(&kmsg.ListOffsetsRequest{
 			Version:   4,
 			ReplicaID: -1,
-			Topics:    []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{partition}}},
+			Topics:    []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: partitions}},
 		}).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].ErrorCode
 	})
 }

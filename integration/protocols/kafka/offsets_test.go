@@ -74,7 +74,7 @@ func TestCommitKeepsItsGroupForTheRetentionThatItAsksFor(t *testing.T) {
 	c.commitOutsideGroup("a-lasting", "t", 1, time.Hour.Milliseconds()) // the groups are checked in the order of their names
 	c.commitOutsideGroup("b-default", "t", 1, -1)
 
-	wait.Equal(t, "offset of the group with the default retention", -1, func() int64 { return c.committedOffset("b-default", "t") })
+	wait.Equal(t, "offset of the other group", -1, func() int64 { return c.committedOffset("b-default", "t") })
 	if got := c.committedOffset("a-lasting", "t"); got != 1 {
 		t.Errorf("offset of the group that has asked for an hour: got %d, want 1", got)
 	}
