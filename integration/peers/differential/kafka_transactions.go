@@ -148,6 +148,11 @@ func (r *kafkaRun) transactionSequence() {
 	r.createOwnTopic()
 	r.findCoordinator(0, r.group)
 	producers := []*producer{r.newTransactional("a"), r.newTransactional("b")}
+	for _, p := range producers {
+		if p.older {
+			r.continueSequence(p)
+		}
+	}
 	write := func() { r.produceInTransaction(oneOf(r, producers...), r.partition()) }
 	commit := func() { r.commitInTransaction(oneOf(r, producers...), r.partition(), r.rand.Int64N(100)) }
 	end := func() {
