@@ -59,11 +59,12 @@ func runCarelessClient(t *testing.T, at harness.Addresses, name string, seed uin
 	}
 
 	c.call(&wire.QueueDeclare{Queue: c.dead, Durable: true})
-	c.call(&wire.QueueDeclare{Queue: c.queue, Durable: true, Arguments: wire.Table{
+	arguments := wire.Table{
 		{Name: "x-queue-type", Value: choose(c, "classic", "classic", "quorum")},
 		{Name: "x-dead-letter-exchange", Value: ""},
 		{Name: "x-dead-letter-routing-key", Value: c.dead},
-	}})
+	}
+	c.call(&wire.QueueDeclare{Queue: c.queue, Durable: true, Arguments: arguments})
 	for range carelessSteps {
 		trace = append(trace, choose(c, c.get, c.consume, c.deadLetter, c.publishUnroutable, c.declare, c.subscribe)())
 	}
@@ -122,7 +123,20 @@ func describeProperties(p wire.Properties) string {
 
 // valueSizes holds the bytes that follow each tag of a fixed size.
 var valueSizes = map[byte]int{
-	'V': 0, 't': 1, 'b': 1, 'B': 1, 's': 2, 'u': 2, 'I': 4, 'i': 4, 'f': 4, 'D': 5, 'l': 8, 'L': 8, 'd': 8, 'T': 8,
+	'V': 0,
+	't': 1,
+	'b': 1,
+	'B': 1,
+	's': 2,
+	'u': 2,
+	'I': 4,
+	'i': 4,
+	'f': 4,
+	'D': 5,
+	'l': 8,
+	'L': 8,
+	'd': 8,
+	'T': 8,
 }
 
 // appendValue appends a random tag with a value that is often zero or empty.
