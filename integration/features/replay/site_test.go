@@ -21,8 +21,27 @@ import (
 // A site is a node, with a channel that has confirms.
 type site struct {
 	harness.Addresses
-	t  *testing.T
-	ch *amqp.Channel
+	t     *testing.T
+	ch    *amqp.Channel
+	other harness.Addresses // another node if there is one; only onOneNodeAndThree sets it
+}
+
+// onOneNodeAndThree runs a test on both. args are further arguments of the nodes.
+func onOneNodeAndThree(t *testing.T, test func(t *testing.T, s *site), args ...string) {
+	slow.Skip(t)
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			cluster := harness.StartCluster(t, harness.ClusterConfig{
+				Nodes:      nodes,
+				Guest:      true,
+				DataGroups: min(nodes, 2),
+				Args:       append([]string{"--cluster-heartbeat", "3s"}, args...), // makes elections rare on a busy machine
+			})
+			s := connect(t, cluster.Nodes[0].Addresses)
+			s.other = cluster.Nodes[nodes-1].Addresses
+			test(t, s)
+		})
+	}
 }
 
 func start(t *testing.T, queues ...string) *site {
@@ -100,6 +119,7 @@ type stored struct {
 	MQTTTopic  string `json:"mqtt_topic"`
 	Payload    string
 	Timestamp  int64
+	Arrived    int64
 	Properties struct {
 		Expiration string
 		Headers    map[string]any
@@ -137,6 +157,17 @@ func (s *site) take(queue string) (d amqp.Delivery) {
 		return ok
 	})
 	return d
+}
+
+// messages returns the number of a queue's ready and unacknowledged messages.
+func (s *site) messages(queue string) int {
+	s.t.Helper()
+	return harness.Get[struct{ Messages int }](s.t, s.API(), "queues/%2F/"+queue).Messages
+}
+
+func (s *site) awaitMessages(queue string, want int) {
+	s.t.Helper()
+	wait.Equal(s.t, "the messages of "+queue, want, func() int { return s.messages(queue) })
 }
 
 type shovelStatus struct {

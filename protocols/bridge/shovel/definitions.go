@@ -158,6 +158,9 @@ func (s *Service) change(
 		return old, next, err
 	}
 
+	if wasRunning := old != nil && !old.Stopped && old.Result == nil; wasRunning && (next == nil || next.Stopped) {
+		s.awaitStop(ctx, old)
+	}
 	if next != nil && next.Result == nil && !next.Source.Remote() && (!next.Stopped || s.lacksStart(next)) {
 		// The queue must get messages as soon as the call returns. The worker repeats this, and reports a failure.
 		_ = s.declareSource(ctx, next, old == nil || old.ID != next.ID)
@@ -238,7 +241,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	if err != nil {
 		return false, err
 	}
-	if stored.Warning != "" {
+	if old != nil && stored.Warning != "" {
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).
 			Msg("changed the source of a shovel; " + stored.Warning)
 	}
@@ -322,7 +325,7 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 	return nil
 }
 
-// Delete deletes a shovel. Messages that it has not moved stay at the source, unless that is a
+// Delete stops a shovel and deletes it. Messages that it has not moved stay at the source, unless that is a
 // queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound,
 // and CodePrecondition for the shovel of a migration that still has a topic.
 func (s *Service) Delete(ctx context.Context, tenant, name string) error {
@@ -342,8 +345,8 @@ func (s *Service) Delete(ctx context.Context, tenant, name string) error {
 	return err
 }
 
-// SetStopped stops or starts a shovel, which keeps its progress. Errors: CodeNotFound, and
-// CodePrecondition if it has finished or lacks a password.
+// SetStopped stops or starts a shovel, which keeps its progress. A stop waits for the shovel's last batch.
+// Errors: CodeNotFound, and CodePrecondition if it has finished or lacks a password.
 func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped bool) error {
 	_, _, err := s.change(ctx, tenant, name, tenant, func(_ *controller.Tx, _ topology.Collect, old *Spec) (*Spec, error) {
 		switch {

@@ -74,8 +74,8 @@ func (t *localTarget) sendBatches(ctx context.Context, topic *kernel.Topic, mess
 		if err != nil {
 			return err
 		}
-		if !t.throttle.Wait(ctx.Done(), quota.Publish{Messages: len(b.messages), Bytes: len(encoded)}) {
-			return ctx.Err()
+		if err := t.awaitQuota(quota.Publish{Messages: len(b.messages), Bytes: len(encoded)}); err != nil {
+			return err
 		}
 		return t.publisher.ToPartition(topic, b.partition, encoded, token)
 	})

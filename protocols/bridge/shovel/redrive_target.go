@@ -13,6 +13,8 @@ import (
 // redriveTarget sends each message of a redrive to its queue, or to the target of its origin. It implements
 // ConcurrentTarget.
 type redriveTarget struct {
+	// ctx is that of the shovel. The context of Send outlasts a stop, so a target that is opened with it would not notice one.
+	ctx         context.Context
 	s           *Service
 	redrive     *Spec
 	concurrency int
@@ -27,7 +29,7 @@ type redriveTarget struct {
 
 // newRedriveTarget returns a target that makes several requests at once if all origins that need it are webhooks
 // which do.
-func (s *Service) newRedriveTarget(redrive *Spec, queues Target, origins map[string]*Spec) *redriveTarget {
+func (s *Service) newRedriveTarget(ctx context.Context, redrive *Spec, queues Target, origins map[string]*Spec) *redriveTarget {
 	var limits []int
 	for _, origin := range origins {
 		if !returnsToSource(s.cfg.View.State(), origin) {
@@ -35,7 +37,7 @@ func (s *Service) newRedriveTarget(redrive *Spec, queues Target, origins map[str
 		}
 	}
 
-	t := &redriveTarget{s: s, redrive: redrive, queues: queues, concurrency: 1}
+	t := &redriveTarget{ctx: ctx, s: s, redrive: redrive, queues: queues, concurrency: 1}
 	if len(limits) > 0 {
 		t.concurrency = slices.Min(limits)
 	}
@@ -79,7 +81,7 @@ func (t *redriveTarget) sendRun(ctx context.Context, run []*Message) error {
 		return nil
 	}
 
-	target, err := t.open(ctx, origin)
+	target, err := t.open(origin)
 	if err != nil {
 		return err
 	}
@@ -117,7 +119,7 @@ func (t *redriveTarget) authorize(prepared *Spec) (*Spec, error) {
 }
 
 // open returns the target of an origin. Closing that of a webhook does not end its requests in flight.
-func (t *redriveTarget) open(ctx context.Context, origin *Spec) (Target, error) {
+func (t *redriveTarget) open(origin *Spec) (Target, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.opened != nil && slices.Equal(origin.encoded, t.origin.encoded) {
@@ -127,7 +129,7 @@ func (t *redriveTarget) open(ctx context.Context, origin *Spec) (Target, error) 
 	spec := *origin
 	spec.Subscriber = t.redrive.ID // with the shovel's client ID, an MQTT broker would disconnect the shovel
 	spec.WaitForRoom, spec.isForRedrive = true, true
-	target, err := t.s.openTarget(ctx, &spec)
+	target, err := t.s.openTarget(t.ctx, &spec)
 	if err != nil {
 		return nil, err
 	}

@@ -51,6 +51,7 @@ type shovelTask struct {
 
 	saveMu  sync.Mutex    // held while the progress is stored, so that an older one cannot follow a newer one
 	counted chan struct{} // signaled when saveCounts has something to store
+	stopped chan struct{} // closed once the source and the target are closed for good
 
 	progressMu sync.Mutex
 	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine and a retainedSource change it
@@ -66,6 +67,7 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 		refusals: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
 	}
 	t.counted = make(chan struct{}, 1)
+	t.stopped = make(chan struct{})
 
 	var task Task = t
 	if spec.Migration != nil {
@@ -102,6 +104,7 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 	saver.Go(func() { t.saveCounts(moving) })
 
 	finished := t.Move(ctx)
+	close(t.stopped)
 	stopSaver()
 	saver.Wait()
 	if t.progress == nil {
@@ -216,7 +219,7 @@ func (t *shovelTask) OpenTarget(ctx context.Context) (Target, error) {
 	t.targetBroker = t.s.brokerOf(&t.spec.Target, target)
 	if t.spec.Redrive {
 		t.origins = t.s.originsOf(&t.spec.Source)
-		return t.s.newRedriveTarget(t.spec, target, t.origins), nil
+		return t.s.newRedriveTarget(ctx, t.spec, target, t.origins), nil
 	}
 	return target, nil
 }

@@ -163,7 +163,8 @@ type Spec struct {
 	Subscriber string `json:"subscriber,omitempty"`
 	// Cancelled are earlier subscriptions at other brokers, which a remote source must remove.
 	Cancelled []kernel.Feed `json:"cancelled,omitempty"`
-	// Warning says what the latest edit has left behind at another broker, or has not changed.
+	// Warning says what the latest edit has left behind at another broker, or has not changed. For a move, it says what
+	// the move cannot reach.
 	Warning string `json:"warning,omitempty"`
 
 	encoded      []byte // the catalog value that it was decoded from

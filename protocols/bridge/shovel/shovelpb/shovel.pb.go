@@ -291,6 +291,86 @@ func (x *Status) GetTargetDropped() uint64 {
 	return 0
 }
 
+type AwaitStopRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Subscriber    string                 `protobuf:"bytes,1,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // Spec.SubscriberID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitStopRequest) Reset() {
+	*x = AwaitStopRequest{}
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitStopRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitStopRequest) ProtoMessage() {}
+
+func (x *AwaitStopRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitStopRequest.ProtoReflect.Descriptor instead.
+func (*AwaitStopRequest) Descriptor() ([]byte, []int) {
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *AwaitStopRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
+}
+
+type AwaitStopResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitStopResponse) Reset() {
+	*x = AwaitStopResponse{}
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitStopResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitStopResponse) ProtoMessage() {}
+
+func (x *AwaitStopResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitStopResponse.ProtoReflect.Descriptor instead.
+func (*AwaitStopResponse) Descriptor() ([]byte, []int) {
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{4}
+}
+
 type RoomRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Topic []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"` // kernel.TopicID
@@ -304,7 +384,7 @@ type RoomRequest struct {
 
 func (x *RoomRequest) Reset() {
 	*x = RoomRequest{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[3]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -316,7 +396,7 @@ func (x *RoomRequest) String() string {
 func (*RoomRequest) ProtoMessage() {}
 
 func (x *RoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[3]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -329,7 +409,7 @@ func (x *RoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomRequest.ProtoReflect.Descriptor instead.
 func (*RoomRequest) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{3}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RoomRequest) GetTopic() []byte {
@@ -367,7 +447,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -379,7 +459,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[4]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -392,7 +472,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{4}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reservation) GetShovel() string {
@@ -443,7 +523,7 @@ type RoomResponse struct {
 
 func (x *RoomResponse) Reset() {
 	*x = RoomResponse{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +535,7 @@ func (x *RoomResponse) String() string {
 func (*RoomResponse) ProtoMessage() {}
 
 func (x *RoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[5]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +548,7 @@ func (x *RoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomResponse.ProtoReflect.Descriptor instead.
 func (*RoomResponse) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{5}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RoomResponse) GetMessages() int64 {
@@ -530,7 +610,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +622,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +635,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{6}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Progress) GetMoved() uint64 {
@@ -677,7 +757,7 @@ type Sample struct {
 
 func (x *Sample) Reset() {
 	*x = Sample{}
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[7]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +769,7 @@ func (x *Sample) String() string {
 func (*Sample) ProtoMessage() {}
 
 func (x *Sample) ProtoReflect() protoreflect.Message {
-	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[7]
+	mi := &file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +782,7 @@ func (x *Sample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sample.ProtoReflect.Descriptor instead.
 func (*Sample) Descriptor() ([]byte, []int) {
-	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{7}
+	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Sample) GetSize() int64 {
@@ -773,7 +853,12 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\flast_refusal\x18\x0e \x01(\fR\vlastRefusal\x12\x1f\n" +
 	"\vtarget_full\x18\x0f \x01(\bR\n" +
 	"targetFull\x12%\n" +
-	"\x0etarget_dropped\x18\x10 \x01(\x04R\rtargetDropped\"x\n" +
+	"\x0etarget_dropped\x18\x10 \x01(\x04R\rtargetDropped\"2\n" +
+	"\x10AwaitStopRequest\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\x01 \x01(\tR\n" +
+	"subscriber\"\x13\n" +
+	"\x11AwaitStopResponse\"x\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12=\n" +
@@ -824,10 +909,11 @@ const file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\arefused\x18\x02 \x01(\bR\arefused\x12\x1a\n" +
 	"\bexchange\x18\x03 \x01(\fR\bexchange\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x18\n" +
-	"\awaiting\x18\x05 \x01(\bR\awaiting2\x9b\x01\n" +
+	"\awaiting\x18\x05 \x01(\bR\awaiting2\xed\x01\n" +
 	"\aShovels\x12M\n" +
 	"\bDescribe\x12\x1f.trivium.shovel.DescribeRequest\x1a .trivium.shovel.DescribeResponse\x12A\n" +
-	"\x04Room\x12\x1b.trivium.shovel.RoomRequest\x1a\x1c.trivium.shovel.RoomResponseB@Z>github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpbb\x06proto3"
+	"\x04Room\x12\x1b.trivium.shovel.RoomRequest\x1a\x1c.trivium.shovel.RoomResponse\x12P\n" +
+	"\tAwaitStop\x12 .trivium.shovel.AwaitStopRequest\x1a!.trivium.shovel.AwaitStopResponseB@Z>github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpbb\x06proto3"
 
 var (
 	file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescOnce sync.Once
@@ -841,34 +927,38 @@ func file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescGZIP() []byte {
 	return file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDescData
 }
 
-var file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_protocols_bridge_shovel_shovelpb_shovel_proto_goTypes = []any{
-	(*DescribeRequest)(nil),  // 0: trivium.shovel.DescribeRequest
-	(*DescribeResponse)(nil), // 1: trivium.shovel.DescribeResponse
-	(*Status)(nil),           // 2: trivium.shovel.Status
-	(*RoomRequest)(nil),      // 3: trivium.shovel.RoomRequest
-	(*Reservation)(nil),      // 4: trivium.shovel.Reservation
-	(*RoomResponse)(nil),     // 5: trivium.shovel.RoomResponse
-	(*Progress)(nil),         // 6: trivium.shovel.Progress
-	(*Sample)(nil),           // 7: trivium.shovel.Sample
-	nil,                      // 8: trivium.shovel.Progress.NextEntry
-	nil,                      // 9: trivium.shovel.Progress.EndEntry
+	(*DescribeRequest)(nil),   // 0: trivium.shovel.DescribeRequest
+	(*DescribeResponse)(nil),  // 1: trivium.shovel.DescribeResponse
+	(*Status)(nil),            // 2: trivium.shovel.Status
+	(*AwaitStopRequest)(nil),  // 3: trivium.shovel.AwaitStopRequest
+	(*AwaitStopResponse)(nil), // 4: trivium.shovel.AwaitStopResponse
+	(*RoomRequest)(nil),       // 5: trivium.shovel.RoomRequest
+	(*Reservation)(nil),       // 6: trivium.shovel.Reservation
+	(*RoomResponse)(nil),      // 7: trivium.shovel.RoomResponse
+	(*Progress)(nil),          // 8: trivium.shovel.Progress
+	(*Sample)(nil),            // 9: trivium.shovel.Sample
+	nil,                       // 10: trivium.shovel.Progress.NextEntry
+	nil,                       // 11: trivium.shovel.Progress.EndEntry
 }
 var file_protocols_bridge_shovel_shovelpb_shovel_proto_depIdxs = []int32{
-	2, // 0: trivium.shovel.DescribeResponse.shovels:type_name -> trivium.shovel.Status
-	4, // 1: trivium.shovel.RoomRequest.reservation:type_name -> trivium.shovel.Reservation
-	8, // 2: trivium.shovel.Progress.next:type_name -> trivium.shovel.Progress.NextEntry
-	9, // 3: trivium.shovel.Progress.end:type_name -> trivium.shovel.Progress.EndEntry
-	7, // 4: trivium.shovel.Progress.sample:type_name -> trivium.shovel.Sample
-	0, // 5: trivium.shovel.Shovels.Describe:input_type -> trivium.shovel.DescribeRequest
-	3, // 6: trivium.shovel.Shovels.Room:input_type -> trivium.shovel.RoomRequest
-	1, // 7: trivium.shovel.Shovels.Describe:output_type -> trivium.shovel.DescribeResponse
-	5, // 8: trivium.shovel.Shovels.Room:output_type -> trivium.shovel.RoomResponse
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: trivium.shovel.DescribeResponse.shovels:type_name -> trivium.shovel.Status
+	6,  // 1: trivium.shovel.RoomRequest.reservation:type_name -> trivium.shovel.Reservation
+	10, // 2: trivium.shovel.Progress.next:type_name -> trivium.shovel.Progress.NextEntry
+	11, // 3: trivium.shovel.Progress.end:type_name -> trivium.shovel.Progress.EndEntry
+	9,  // 4: trivium.shovel.Progress.sample:type_name -> trivium.shovel.Sample
+	0,  // 5: trivium.shovel.Shovels.Describe:input_type -> trivium.shovel.DescribeRequest
+	5,  // 6: trivium.shovel.Shovels.Room:input_type -> trivium.shovel.RoomRequest
+	3,  // 7: trivium.shovel.Shovels.AwaitStop:input_type -> trivium.shovel.AwaitStopRequest
+	1,  // 8: trivium.shovel.Shovels.Describe:output_type -> trivium.shovel.DescribeResponse
+	7,  // 9: trivium.shovel.Shovels.Room:output_type -> trivium.shovel.RoomResponse
+	4,  // 10: trivium.shovel.Shovels.AwaitStop:output_type -> trivium.shovel.AwaitStopResponse
+	8,  // [8:11] is the sub-list for method output_type
+	5,  // [5:8] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_protocols_bridge_shovel_shovelpb_shovel_proto_init() }
@@ -876,14 +966,14 @@ func file_protocols_bridge_shovel_shovelpb_shovel_proto_init() {
 	if File_protocols_bridge_shovel_shovelpb_shovel_proto != nil {
 		return
 	}
-	file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[6].OneofWrappers = []any{}
+	file_protocols_bridge_shovel_shovelpb_shovel_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc), len(file_protocols_bridge_shovel_shovelpb_shovel_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

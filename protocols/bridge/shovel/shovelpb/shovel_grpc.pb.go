@@ -21,8 +21,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Shovels_Describe_FullMethodName = "/trivium.shovel.Shovels/Describe"
-	Shovels_Room_FullMethodName     = "/trivium.shovel.Shovels/Room"
+	Shovels_Describe_FullMethodName  = "/trivium.shovel.Shovels/Describe"
+	Shovels_Room_FullMethodName      = "/trivium.shovel.Shovels/Room"
+	Shovels_AwaitStop_FullMethodName = "/trivium.shovel.Shovels/AwaitStop"
 )
 
 // ShovelsClient is the client API for Shovels service.
@@ -35,6 +36,9 @@ type ShovelsClient interface {
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
 	// Room returns how much more fits within the length limits of a queue, and may reserve it.
 	Room(ctx context.Context, in *RoomRequest, opts ...grpc.CallOption) (*RoomResponse, error)
+	// AwaitStop returns once the leader's worker for a shovel, if it has one, has settled or returned all its messages.
+	// A release of cluster version 2 lacks it.
+	AwaitStop(ctx context.Context, in *AwaitStopRequest, opts ...grpc.CallOption) (*AwaitStopResponse, error)
 }
 
 type shovelsClient struct {
@@ -65,6 +69,16 @@ func (c *shovelsClient) Room(ctx context.Context, in *RoomRequest, opts ...grpc.
 	return out, nil
 }
 
+func (c *shovelsClient) AwaitStop(ctx context.Context, in *AwaitStopRequest, opts ...grpc.CallOption) (*AwaitStopResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AwaitStopResponse)
+	err := c.cc.Invoke(ctx, Shovels_AwaitStop_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ShovelsServer is the server API for Shovels service.
 // All implementations should embed UnimplementedShovelsServer
 // for forward compatibility.
@@ -75,6 +89,9 @@ type ShovelsServer interface {
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
 	// Room returns how much more fits within the length limits of a queue, and may reserve it.
 	Room(context.Context, *RoomRequest) (*RoomResponse, error)
+	// AwaitStop returns once the leader's worker for a shovel, if it has one, has settled or returned all its messages.
+	// A release of cluster version 2 lacks it.
+	AwaitStop(context.Context, *AwaitStopRequest) (*AwaitStopResponse, error)
 }
 
 // UnimplementedShovelsServer should be embedded to have
@@ -89,6 +106,9 @@ func (UnimplementedShovelsServer) Describe(context.Context, *DescribeRequest) (*
 }
 func (UnimplementedShovelsServer) Room(context.Context, *RoomRequest) (*RoomResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Room not implemented")
+}
+func (UnimplementedShovelsServer) AwaitStop(context.Context, *AwaitStopRequest) (*AwaitStopResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AwaitStop not implemented")
 }
 func (UnimplementedShovelsServer) testEmbeddedByValue() {}
 
@@ -146,6 +166,24 @@ func _Shovels_Room_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Shovels_AwaitStop_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AwaitStopRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ShovelsServer).AwaitStop(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Shovels_AwaitStop_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ShovelsServer).AwaitStop(ctx, req.(*AwaitStopRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Shovels_ServiceDesc is the grpc.ServiceDesc for Shovels service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -160,6 +198,10 @@ var Shovels_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Room",
 			Handler:    _Shovels_Room_Handler,
+		},
+		{
+			MethodName: "AwaitStop",
+			Handler:    _Shovels_AwaitStop_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
