@@ -1958,6 +1958,10 @@ paths:
           in: query
           description: An RFC 3339 time, which is exclusive.
           schema: {type: string}
+        - name: by_arrival
+          in: query
+          description: since and until refer to the arrival in this log, not to the timestamp.
+          schema: {type: boolean}
         - name: unsettled
           in: query
           description: Only the messages that the queue has not settled.
@@ -2019,6 +2023,10 @@ paths:
           in: query
           description: An RFC 3339 time, which is exclusive.
           schema: {type: string}
+        - name: by_arrival
+          in: query
+          description: since and until refer to the arrival in this log, not to the timestamp.
+          schema: {type: boolean}
         - name: unsettled
           in: query
           description: Only the messages that the queue has not settled.
@@ -6396,15 +6404,20 @@ components:
           x-omitempty: true
         incomplete:
           type: boolean
-          description: incomplete is set if a leader did not answer, or could not count the messages in time.
+          description: incomplete is set if a leader or the client's node did not answer, or could not count the messages.
           x-omitempty: true
         messages_ready:
           type: integer
           format: int64
-          description: messages_ready and messages_unacknowledged exclude shared subscriptions.
+          description: messages_ready and messages_unacknowledged exclude shared subscriptions. They include the messages that only the connection has.
         messages_unacknowledged: {type: integer, format: int64}
         offline_since: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         subscriptions: {type: integer}
+        unsent_bytes:
+          type: integer
+          format: int64
+          description: unsent_bytes is the size of the packets that wait for the client to read. Those with QoS 0 are in neither count.
+          x-omitempty: true
         user: {type: string}
         vhost: {type: string}
     MQTTSessionDetails:
@@ -6424,16 +6437,21 @@ components:
           x-omitempty: true
         incomplete:
           type: boolean
-          description: incomplete is set if a leader did not answer, or could not count the messages in time.
+          description: incomplete is set if a leader or the client's node did not answer, or could not count the messages.
           x-omitempty: true
         messages_ready:
           type: integer
           format: int64
-          description: messages_ready and messages_unacknowledged exclude shared subscriptions.
+          description: messages_ready and messages_unacknowledged exclude shared subscriptions. They include the messages that only the connection has.
         messages_unacknowledged: {type: integer, format: int64}
         offline_since: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         subscription_details: {type: array, nullable: true, items: {$ref: '#/components/schemas/MQTTSubscription'}}
         subscriptions: {type: integer}
+        unsent_bytes:
+          type: integer
+          format: int64
+          description: unsent_bytes is the size of the packets that wait for the client to read. Those with QoS 0 are in neither count.
+          x-omitempty: true
         user: {type: string}
         vhost: {type: string}
     MQTTSessionList:
@@ -6459,7 +6477,9 @@ components:
         messages_ready: {type: integer, format: int64}
         messages_unacknowledged: {type: integer, format: int64}
         qos: {type: integer, maximum: 4294967295, minimum: 0}
-        storage: {type: string, description: 'storage is session, share or memory.'}
+        storage:
+          type: string
+          description: storage is session, share or memory. The messages in memory are counted only for the session as a whole.
         topic: {type: string, description: the log of a shared subscription, x-omitempty: true}
         topic_kind: {type: string, x-omitempty: true}
     Match:
@@ -6491,6 +6511,41 @@ components:
           nullable: true
           description: Sentences without a capital letter or a period.
           items: {type: string}
+    MatchedMessage:
+      type: object
+      properties:
+        arrived:
+          type: integer
+          format: int64
+          description: arrived is when it was stored in this log, in Unix milliseconds. A message that is moved or dead-lettered keeps its timestamp.
+        exact:
+          description: exact has the originals of the key, properties and headers that JSON cannot express. `trivium pub --json` reads it.
+          x-omitempty: true
+        exchange: {type: string}
+        key:
+          type: string
+          description: Kafka record key, up to 64 KiB; invalid UTF-8 is replaced
+        mqtt_topic:
+          type: string
+          description: the topic that it was first published to
+          x-omitempty: true
+        offset: {type: integer, format: int64}
+        partition: {type: integer, format: int32}
+        payload: {type: string}
+        payload_bytes: {type: integer, description: the size of the payload before truncation}
+        payload_encoding: {type: string, description: '"string", or "base64" if the payload is not UTF-8'}
+        properties: {nullable: true}
+        protocol:
+          type: string
+          description: the publisher's protocol; HTTP publishes count as AMQP
+        routing_key: {type: string}
+        settled: {type: boolean, x-omitempty: true}
+        state:
+          type: string
+          description: state is ready, delayed, unacked or settled. A settled message was acknowledged, rejected, expired or purged. state and settled are absent for a topic that is not a queue.
+          x-omitempty: true
+        timestamp: {type: integer, format: int64, description: Unix milliseconds}
+        truncated: {type: boolean}
     Mechanism:
       type: object
       properties:
@@ -7147,9 +7202,14 @@ components:
           description: in the topic, including acknowledged ones
         may_have_scheduled:
           type: boolean
-          description: may_have_scheduled is set for a quorum queue while its tenant has scheduled or delayed messages. Those that wait for the queue are not in messages, and a deletion or a purge discards them.
+          description: may_have_scheduled is set if messages are scheduled for the queue, or if that is unknown. They are not in messages, and a deletion or a purge discards them.
           x-omitempty: true
         messages: {type: integer, format: int64, description: 'ready, delayed and unacknowledged'}
+        scheduled:
+          type: integer
+          format: int64
+          description: scheduled is the number of those messages. It is absent if they could not be counted.
+          x-omitempty: true
         topic: {type: string}
         unbound_from:
           type: array
@@ -7386,9 +7446,13 @@ components:
         readers:
           type: array
           nullable: true
-          description: readers are the groups that read the target, or the queues and exchanges that are bound to it.
+          description: readers are the groups that read the target, or the queues, exchanges and MQTT subscribers that are bound to it.
           items: {type: string}
         vhost: {type: string}
+        warning:
+          type: string
+          description: warning says that messages are left out, because they are in or behind an open Kafka transaction.
+          x-omitempty: true
     ReplaySettings:
       type: object
       properties:
@@ -7454,7 +7518,7 @@ components:
           description: kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
           x-omitempty: true
         to:
-          description: to is "start", "end", an offset or an RFC 3339 time.
+          description: to is "start", "end", an offset or an RFC 3339 time. For a queue or share group, a time is that of the arrival.
           oneOf: [{type: string}, {type: integer}]
         topic:
           type: string
@@ -7677,8 +7741,13 @@ components:
     SearchResult:
       type: object
       properties:
+        behind_transaction:
+          type: integer
+          format: int64
+          description: behind_transaction is at least the number of messages that could not be searched, because they are in or behind an open Kafka transaction. Add it up over the responses of a search.
+          x-omitempty: true
         cursor: {type: string, description: absent if the search is complete, x-omitempty: true}
-        messages: {type: array, nullable: true, items: {$ref: '#/components/schemas/BrowsedMessage'}}
+        messages: {type: array, nullable: true, items: {$ref: '#/components/schemas/MatchedMessage'}}
         position: {type: integer, format: int64}
         scanned: {type: integer, format: int64, description: the number of records examined}
         scanned_bytes: {type: integer, format: int64}
@@ -7757,6 +7826,12 @@ components:
         src_topic: {type: string, x-omitempty: true}
         src_uri: {type: string}
         state: {type: string}
+        target_dropped:
+          type: integer
+          description: target_dropped counts the messages that the length limit of a target queue has dropped or dead-lettered during a move, redrive or replay. They may be its own or others.
+          maximum: 18446744073709552000
+          minimum: 0
+          x-omitempty: true
         target_full:
           type: boolean
           description: target_full is set if the shovel is blocked until a target queue is below its length limit.
@@ -7804,6 +7879,11 @@ components:
     SkippedPlace:
       type: object
       properties:
+        behind_transaction:
+          type: integer
+          format: int64
+          description: behind_transaction is set if the place was searched up to an open Kafka transaction. It is at least the number of messages in or behind that transaction.
+          x-omitempty: true
         kind: {type: string}
         name:
           type: string

@@ -48,7 +48,7 @@ func TestGroupRewind(t *testing.T) {
 	var mark time.Time
 	for i := range 10 {
 		if i == 5 { // separate the timestamps of earlier and later messages
-			mark = time.Now().Add(3 * time.Millisecond)
+			mark = time.Now().Truncate(time.Second).Add(time.Second) // arrivals are exact to a second
 			wait.Above(t, "the clock", 3*time.Millisecond, func() time.Duration { return time.Since(mark) })
 		}
 		harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{

@@ -74,6 +74,10 @@ async function readDeadLetter() {
   await page.goto(`${origin}/#/queues/%2F/${longName}?tab=search`);
   await page.getByRole("heading", { name: longName }).waitFor();
   await search({ "JSON field": "order.id=A-1000" }, "1 found in 1 message");
+  await page.getByRole("columnheader", { name: "Arrived" }).waitFor();
+  await page.getByLabel("Times refer to").selectOption("Arrival here");
+  const isByArrival = (response) => response.url().includes("by_arrival=true") && response.ok();
+  await Promise.all([page.waitForResponse(isByArrival), search({ "JSON field": "order.id=A-1000" }, "1 found in 1 message")]);
   await page.locator("td.preview").click();
   await text(traceID).waitFor();
   await page.getByRole("region", { name: "Dead-letter history" }).locator("tr", { hasText: "orders" }).getByText("Rejected").waitFor();

@@ -56,7 +56,9 @@ type FindQuery struct {
 // Skipped is a topic that Find could not search completely.
 type Skipped struct {
 	Topic *kernel.Topic
-	Err   error
+	Err   error // nil if only an open transaction is in the way
+	// BehindTransaction is set without Err. It counts the offsets that are in or behind open transactions.
+	BehindTransaction int64
 }
 
 // FindResult is the result of a call of Find.
@@ -229,27 +231,15 @@ func (f *finder) nextTargets(ctx context.Context, topics []*kernel.Topic) (targe
 	for loc, list := range byLocation {
 		var queries []datagroup.LogQuery
 		for _, p := range list {
-			for _, point := range []datagroup.LogPoint{datagroup.LogStart, datagroup.LogEnd} {
-				queries = append(queries, datagroup.LogQuery{
-					Location:  loc,
-					Topic:     targets[p.target].ID,
-					Index:     p.index,
-					Point:     point,
-					Committed: true,
-				})
-			}
+			queries = append(queries, boundsQueries(targets[p.target].Topic, p.index)...)
 		}
 
 		answers := f.offsets(ctx, loc, queries)
 		for i, p := range list {
-			start, end := answers[2*i], answers[2*i+1]
-			switch t := &targets[p.target]; {
-			case start.Err != nil:
-				t.err = start.Err
-			case end.Err != nil:
-				t.err = end.Err
-			default:
-				t.bounds[p.index] = offsetBounds{start.Offset, max(start.Offset, end.Offset)}
+			t := &targets[p.target]
+			var err error
+			if t.bounds[p.index], err = boundsOf(answers[queriesPerBounds*i:]); err != nil {
+				t.err = err
 			}
 		}
 	}
@@ -311,7 +301,11 @@ func (f *finder) searchTopic(ctx context.Context, t *findTarget) (done bool, err
 			f.skip(t)
 		}
 	}
+
 	f.skip(t)
+	if unstable := sumUnstable(t.bounds); unstable > 0 && t.err == nil {
+		f.result.Skipped = append(f.result.Skipped, Skipped{Topic: t.Topic, BehindTransaction: unstable})
+	}
 	return true, nil
 }
 
@@ -322,7 +316,7 @@ func (f *finder) skip(t *findTarget) {
 		return
 	}
 	if _, exists := f.s.cfg.View.State().TopicByID(t.ID); exists && kernel.CodeOf(t.err) != kernel.CodeNotFound {
-		r.Skipped = append(r.Skipped, Skipped{t.Topic, t.err})
+		r.Skipped = append(r.Skipped, Skipped{Topic: t.Topic, Err: t.err})
 	}
 }
 

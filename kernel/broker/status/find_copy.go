@@ -26,8 +26,6 @@ const StateReady = string(sharegroup.RecordReady)
 type Copy struct {
 	Match
 	Topic *kernel.Topic
-	// Arrived is when it was appended to the topic, in Unix milliseconds.
-	Arrived int64
 	// Checksum is the CRC-32 of the payload before it was cut.
 	Checksum uint32
 	// Groups has its states in the topic's share groups.
@@ -95,17 +93,11 @@ func (f *finder) readableEnvelope(v *kernel.View) *envelope.Envelope {
 // cursor past it.
 func (f *finder) add(ctx context.Context, t *kernel.Topic, m *statuspb.StepResponse_Match) error {
 	r := f.result
-	c := Copy{
-		Match:      Match{Partition: r.Next.Partition, PayloadBytes: int(m.PayloadBytes)},
-		Topic:      t,
-		Arrived:    m.Arrived,
-		Checksum:   m.Checksum,
-		Groups:     m.Groups,
-		Incomplete: m.MoreGroups,
+	match, err := readMatch(t, r.Next.Partition, m)
+	if err != nil {
+		return err
 	}
-	if _, err := c.Record.ReadWire(m.Record); err != nil {
-		return kernel.Errorf(kernel.CodeCorrupt, "topic", t.Name, "partition %d: %v", c.Partition, err)
-	}
+	c := Copy{Match: match, Topic: t, Checksum: m.Checksum, Groups: m.Groups, Incomplete: m.MoreGroups}
 
 	size := proto.Size(m)
 	switch t.Kind {

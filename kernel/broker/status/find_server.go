@@ -9,14 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
-	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // maxCopyGroups limits the share groups whose states a step reports for one record. The same limit applies separately
 // to stream and replay consumers.
 const maxCopyGroups = 100
 
-// stepDescriber is the part of a step that only Find needs. It runs at the leader of the partition.
+// stepDescriber is the part of a step that knows arrival times and states. It runs at the leader of the partition.
 type stepDescriber struct {
 	leader    *leader.Leader
 	view      *metacache.View
@@ -44,9 +43,7 @@ func (d *stepDescriber) offsets() (first, end int64, err error) {
 	}
 
 	if until := d.req.Describe.Until; until != 0 {
-		// A flush may have raised an append time within its second, and the search must still find that record.
-		const second = log.AppendTimePrecision
-		offset, err := d.partition.AppendedSince((until + second - 1) / second * second)
+		offset, err := d.partition.AppendedSince(arrivalEnd(until))
 		if err != nil {
 			return 0, 0, err
 		}
@@ -66,7 +63,7 @@ func (d *stepDescriber) describe(matches []*statuspb.StepResponse_Match, offsets
 	}
 	state := d.view.State()
 	topic, ok := state.TopicByID(kernelpb.TopicID(d.req.Partition.GetTopic()))
-	if !ok {
+	if !ok || d.req.Describe.WithoutGroups {
 		return nil
 	}
 

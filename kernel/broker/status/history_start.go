@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -8,10 +9,10 @@ import (
 )
 
 // HistoryStart returns the time from which a topic's history is complete, in Unix milliseconds. That is the timestamp of its
-// oldest record. If retention has shortened some partitions, it is that of the one which reaches back least far, and the
-// current time if it has emptied them all. It is 0 for a topic that has never had a record. HistoryStart checks no
-// permissions. Errors: CodeNotFound, CodeUnavailable.
-func (s *Service) HistoryStart(ctx context.Context, topic *kernel.Topic) (int64, error) {
+// oldest record, or with byArrival its arrival. If retention has shortened some partitions, it is that of the one which
+// reaches back least far, and the current time if it has emptied them all. It is 0 for a topic that has never had a record.
+// HistoryStart checks no permissions. Errors: CodeNotFound, CodeUnavailable.
+func (s *Service) HistoryStart(ctx context.Context, topic *kernel.Topic, byArrival bool) (int64, error) {
 	var queries []datagroup.LogQuery
 	for p := range topic.Partitions {
 		start := datagroup.LogQuery{Location: topic.LocationOf(p), Topic: topic.ID, Index: p, Committed: true, Complete: true}
@@ -31,6 +32,15 @@ func (s *Service) HistoryStart(ctx context.Context, topic *kernel.Topic) (int64,
 	var wasEmptied bool
 	for p := range topic.Partitions {
 		hasLost, oldest := answers[2*p].Offset > 0, answers[2*p+1]
+		if byArrival && oldest.Offset >= 0 {
+			first := OffsetRange{Partition: p, Start: oldest.Offset, End: oldest.Offset + 1}
+			_, arrived, err := s.firstArrival(ctx, topic, first, 0)
+			if err != nil {
+				return 0, err
+			}
+			oldest.Timestamp = cmp.Or(arrived, oldest.Timestamp) // a record of an aborted transaction is not found
+		}
+
 		switch {
 		case oldest.Offset < 0:
 			wasEmptied = wasEmptied || hasLost

@@ -34,6 +34,12 @@ type clientKey struct {
 	channel    int
 }
 
+// bufferingSocket is the kernel.Socket of a connection that holds messages of which there is no other copy.
+type bufferingSocket interface {
+	// Backlog returns the fields of a statuspb.Backlog. It is called from any goroutine.
+	Backlog() (ready, unacked, unsentBytes int64)
+}
+
 // Connections implements statuspb.ProcessServer. It omits the connections of API requests.
 func (s *processServer) Connections(_ context.Context, req *statuspb.ConnectionsRequest) (*statuspb.ConnectionList, error) {
 	ids := map[kernel.ConnectionID]bool{}
@@ -89,6 +95,11 @@ func (s *processServer) Connections(_ context.Context, req *statuspb.Connections
 		if req.Traffic {
 			x.Properties = catalogpb.NewArguments(info.Properties)
 			s.addTraffic(x, info.Socket, info.Channels, now)
+		}
+
+		if socket, ok := info.Socket.(bufferingSocket); ok && req.Backlog {
+			x.Backlog = &statuspb.Backlog{}
+			x.Backlog.Ready, x.Backlog.Unacked, x.Backlog.UnsentBytes = socket.Backlog()
 		}
 
 		if req.Consumers {

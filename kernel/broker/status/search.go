@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Limits of one call of Search. Search starts no further step once it has reached any of them.
@@ -31,6 +32,7 @@ type SearchCursor struct {
 // SearchQuery describes a call of Search.
 type SearchQuery struct {
 	Predicate    predicate.Spec
+	ByArrival    bool // Predicate's time range applies to the arrival of a record, not to its timestamp
 	From         SearchCursor
 	MaxMatches   int // at least 1
 	PayloadBytes int // payloads are cut to this length
@@ -41,6 +43,7 @@ type Match struct {
 	Partition    int32
 	Record       kernel.View // owns its bytes
 	PayloadBytes int         // before it was cut
+	Arrived      int64       // when it was appended to the topic, in Unix milliseconds; 0 if that is unknown
 }
 
 // SearchResult is the result of a call of Search.
@@ -51,12 +54,12 @@ type SearchResult struct {
 	// Records and Bytes measure what this call examined, after decompression.
 	Records, Bytes int64
 	Undecoded      int64 // see predicate.Predicate.Undecoded
+	// BehindTransaction counts the offsets that cannot be searched, because they are in or behind an open transaction. It
+	// covers the partitions that this call has begun.
+	BehindTransaction int64
 	// Position is the number of offsets before Next, and Total that of the whole topic.
 	Position, Total int64
 }
-
-// offsetBounds are the first offset of a partition and its last stable offset.
-type offsetBounds struct{ start, end int64 }
 
 // Search finds committed records. It returns after a limited amount of work; call it again from
 // Next until the result is Done. The search keeps no state on any node, and stops when ctx ends.
@@ -69,7 +72,7 @@ func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, err
 		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", b.topic.Name, "the cursor is outside the topic")
 	}
 
-	bounds, err := b.bounds(ctx)
+	bounds, err := topicBounds(ctx, b.groups, b.revision, b.topic)
 	if err != nil {
 		return nil, err
 	}
@@ -96,28 +99,6 @@ func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, err
 		}
 	}
 	return r, nil
-}
-
-// bounds returns the bounds of all partitions.
-func (b *Browser) bounds(ctx context.Context) ([]offsetBounds, error) {
-	var queries []datagroup.LogQuery
-	for p := range b.Partitions() {
-		queries = append(queries, b.logQuery(p, datagroup.LogStart, 0), b.logQuery(p, datagroup.LogEnd, 0))
-	}
-
-	answers := b.groups.Offsets(ctx, b.revision, queries)
-	for _, a := range answers {
-		if a.Err != nil {
-			return nil, a.Err
-		}
-	}
-
-	bounds := make([]offsetBounds, b.Partitions())
-	for p := range bounds {
-		start := answers[2*p].Offset
-		bounds[p] = offsetBounds{start, max(start, answers[2*p+1].Offset)}
-	}
-	return bounds, nil
 }
 
 func (b *Browser) logQuery(partition int32, point datagroup.LogPoint, time int64) datagroup.LogQuery {
@@ -166,7 +147,8 @@ func (s *search) advance(ctx context.Context, bounds offsetBounds) error {
 func (s *search) enter(ctx context.Context, bounds offsetBounds) error {
 	at := &s.result.Next
 	at.End = bounds.end
-	if bounds.start == bounds.end {
+	s.result.BehindTransaction += bounds.unstable
+	if bounds.start == bounds.end || s.query.ByArrival { // each step finds the range of arrivals itself
 		return nil
 	}
 	resolve := func(point datagroup.LogPoint, time int64) datagroup.LogAnswer {
@@ -196,27 +178,31 @@ func (s *search) enter(ctx context.Context, bounds offsetBounds) error {
 func (s *search) step(ctx context.Context) error {
 	r := &s.result
 	partition := r.Next.Partition
-	spec, _ := json.Marshal(s.query.Predicate) // it has only strings and numbers
-	res, err := statuspb.NewSearchClient(s.router.At(s.topic.LocationOf(partition))).Step(ctx, &statuspb.StepRequest{
+	spec, describe := s.query.Predicate, &statuspb.Describe{WithoutGroups: true}
+	if s.query.ByArrival {
+		describe.Since, describe.Until = spec.Since, spec.Until
+		spec.Since, spec.Until = 0, 0
+	}
+
+	encoded, _ := json.Marshal(spec) // it has only strings and numbers
+	res, err := searchAt(ctx, s.router, s.topic, &statuspb.StepRequest{
 		Partition:    datagroup.Partition{Topic: s.topic.ID, Index: partition}.Proto(),
 		Revision:     s.revision,
 		Offset:       r.Next.Offset,
 		End:          r.Next.End,
-		Predicate:    spec,
+		Predicate:    encoded,
 		MaxMatches:   int32(s.query.MaxMatches - len(r.Matches)),
 		PayloadBytes: int32(s.query.PayloadBytes),
+		Describe:     describe,
 	})
-	if kernel.UnavailableOrUnknown(err) { // a search has no effect, so its outcome does not matter
-		return kernel.Errorf(kernel.CodeUnavailable, "topic", s.topic.Name, "failed to search partition %d: %v", partition, err)
-	}
 	if err != nil {
 		return err
 	}
 
 	for _, found := range res.Matches {
-		m := Match{Partition: partition, PayloadBytes: int(found.PayloadBytes)}
-		if _, err := m.Record.ReadWire(found.Record); err != nil {
-			return kernel.Errorf(kernel.CodeCorrupt, "topic", s.topic.Name, "partition %d: %v", partition, err)
+		m, err := readMatch(s.topic, partition, found)
+		if err != nil {
+			return err
 		}
 		r.Matches = append(r.Matches, m)
 		s.matchBytes += len(found.Record)
@@ -227,4 +213,22 @@ func (s *search) step(ctx context.Context) error {
 	r.Undecoded += res.Undecoded
 	r.Bytes += res.Bytes
 	return nil
+}
+
+// searchAt runs a step at the leader of its partition.
+func searchAt(ctx context.Context, r *rpc.Router, t *kernel.Topic, req *statuspb.StepRequest) (*statuspb.StepResponse, error) {
+	partition := req.Partition.Index
+	res, err := statuspb.NewSearchClient(r.At(t.LocationOf(partition))).Step(ctx, req)
+	if kernel.UnavailableOrUnknown(err) { // a search has no effect, so its outcome does not matter
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "topic", t.Name, "failed to search partition %d: %v", partition, err)
+	}
+	return res, err
+}
+
+func readMatch(t *kernel.Topic, partition int32, found *statuspb.StepResponse_Match) (Match, error) {
+	m := Match{Partition: partition, PayloadBytes: int(found.PayloadBytes), Arrived: found.Arrived}
+	if _, err := m.Record.ReadWire(found.Record); err != nil {
+		return m, kernel.Errorf(kernel.CodeCorrupt, "topic", t.Name, "partition %d: %v", partition, err)
+	}
+	return m, nil
 }

@@ -262,13 +262,13 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 
 // RewindGroup moves a queue's position in all partitions, backward or forward. Earlier
 // records count as settled and later ones are redelivered. Consumers stay, but acks of
-// in-flight deliveries are ignored. A move to an offset or a time that would settle unsettled
-// messages fails with CodePrecondition, unless discard is set. It needs read and configure permission.
-// Other errors: CodeNotFound, CodeAccessRefused, CodeInvalid.
+// in-flight deliveries are ignored. A time is that of the arrival in the queue. A move to an offset
+// or a time that would settle unsettled messages fails with CodePrecondition, unless discard is set. It needs
+// read and configure permission. Other errors: CodeNotFound, CodeAccessRefused, CodeInvalid.
 func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position, discard bool) (sum kernel.Rewound, err error) {
 	keepUnsettled := !discard && (to.Kind == kernel.AtOffset || to.Kind == kernel.AtTime)
 	err = c.withRewindable(name, to, func(ctx context.Context, g datagroup.ShareGroup) error {
-		res, err := g.Rewind(ctx, to, keepUnsettled)
+		res, err := g.Rewind(ctx, byArrival(to), keepUnsettled)
 		res.Restored += sum.Restored // an earlier attempt may have moved some partitions
 		res.Discarded += sum.Discarded
 		sum = res
@@ -280,10 +280,19 @@ func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position,
 // PreviewRewind returns what RewindGroup would return now with discard set, and changes nothing.
 func (c *Client) PreviewRewind(name string, to kernel.Position) (sum kernel.Rewound, err error) {
 	err = c.withRewindable(name, to, func(ctx context.Context, g datagroup.ShareGroup) (err error) {
-		sum, err = g.PreviewRewind(ctx, to)
+		sum, err = g.PreviewRewind(ctx, byArrival(to))
 		return err
 	})
 	return sum, err
+}
+
+// byArrival makes a time refer to the arrival of records. A message that is moved or redriven keeps its timestamp, so a
+// rewind by timestamp would skip it.
+func byArrival(to kernel.Position) kernel.Position {
+	if to.Kind == kernel.AtTime {
+		to.Kind = kernel.AtArrival
+	}
+	return to
 }
 
 // withRewindable calls fn with a queue that the user may move to a position.

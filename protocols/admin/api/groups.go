@@ -62,7 +62,7 @@ var (
 // Headers of the response to RewindGroup. Its [DiscardedHeader] counts the unsettled or unread messages that are skipped.
 const (
 	RewoundHeader   = "X-Rewound"    // the number of offsets that the group gets again
-	EvictedHeader   = "X-Evicted"    // the number of those that the group's limits drop or dead-letter, or a bound for it
+	EvictedHeader   = "X-Evicted"    // the number of those that the group's limits drop or dead-letter, or a bound; absent if unknown
 	OldestHeader    = "X-Oldest"     // the RFC 3339 time of the oldest stored message, if the rewind was to an earlier time
 	GroupKindHeader = "X-Group-Kind" // "kafka" for a Kafka consumer group, else absent
 )
@@ -76,7 +76,7 @@ type RewindRequest struct {
 
 // RewindSettings is the body of a RewindRequest.
 type RewindSettings struct {
-	// To is "start", "end", an offset or an RFC 3339 time.
+	// To is "start", "end", an offset or an RFC 3339 time. For a queue or share group, a time is that of the arrival.
 	To TextOrNumber `json:"to"`
 	// Kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
 	Kind string `json:"kind,omitempty"`

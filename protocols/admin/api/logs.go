@@ -81,8 +81,9 @@ type SearchRequest struct {
 	LogPath
 	MessageLimits
 	Conditions
-	Unsettled bool   `query:"unsettled"` // Only the messages that the queue has not settled.
-	Cursor    string `query:"cursor"`    // The cursor of the previous response. Send the same conditions again.
+	ByArrival bool   `query:"by_arrival"` // since and until refer to the arrival in this log, not to the timestamp.
+	Unsettled bool   `query:"unsettled"`  // Only the messages that the queue has not settled.
+	Cursor    string `query:"cursor"`     // The cursor of the previous response. Send the same conditions again.
 }
 
 // FindRequest searches all logs of a tenant that the user may read.
@@ -106,8 +107,19 @@ type BrowsedMessages struct {
 // SearchResult holds the matches in a part of a log.
 type SearchResult struct {
 	SearchProgress
-	Position int64            `json:"position"`
-	Messages []BrowsedMessage `json:"messages"`
+	Position int64 `json:"position"`
+	// BehindTransaction is at least the number of messages that could not be searched, because they are in or behind an open
+	// Kafka transaction. Add it up over the responses of a search.
+	BehindTransaction int64            `json:"behind_transaction,omitempty"`
+	Messages          []MatchedMessage `json:"messages"`
+}
+
+// MatchedMessage is a message that a search has found.
+type MatchedMessage struct {
+	// Arrived is when it was stored in this log, in Unix milliseconds. A message that is moved or dead-lettered keeps its
+	// timestamp.
+	Arrived int64 `json:"arrived"`
+	BrowsedMessage
 }
 
 // FindResult holds the copies in some of a tenant's logs.
@@ -191,6 +203,9 @@ type DeadLetter struct {
 type SkippedPlace struct {
 	Place
 	Reason string `json:"reason"`
+	// BehindTransaction is set if the place was searched up to an open Kafka transaction. It is at least the number of
+	// messages in or behind that transaction.
+	BehindTransaction int64 `json:"behind_transaction,omitempty"`
 }
 
 // CopyState is the state of a copy for one of its readers.

@@ -170,10 +170,12 @@ type MQTTSession struct {
 	Subscriptions int    `json:"subscriptions"`
 	// Filters has up to 4 KiB of the filters that are not shared, if a list was asked for them.
 	Filters []string `json:"filters,omitempty"`
-	// Ready and Unacked exclude shared subscriptions.
+	// Ready and Unacked exclude shared subscriptions. They include the messages that only the connection has.
 	Ready   int64 `json:"messages_ready"`
 	Unacked int64 `json:"messages_unacknowledged"`
-	// Incomplete is set if a leader did not answer, or could not count the messages in time.
+	// UnsentBytes is the size of the packets that wait for the client to read. Those with QoS 0 are in neither count.
+	UnsentBytes int64 `json:"unsent_bytes,omitempty"`
+	// Incomplete is set if a leader or the client's node did not answer, or could not count the messages.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
@@ -181,7 +183,7 @@ type MQTTSession struct {
 type MQTTSubscription struct {
 	Filter string `json:"filter"`
 	QoS    uint32 `json:"qos"`
-	// Storage is session, share or memory.
+	// Storage is session, share or memory. The messages in memory are counted only for the session as a whole.
 	Storage   string `json:"storage"`
 	Topic     string `json:"topic,omitempty"` // the log of a shared subscription
 	TopicKind string `json:"topic_kind,omitempty"`

@@ -16,7 +16,8 @@ var ReplayMessages = declare[ReplayRequest, *Replay](sectionMessages, Declaratio
 type ReplayRequest struct {
 	LogPath
 	Conditions
-	Unsettled bool `query:"unsettled"` // Only the messages that the queue has not settled.
+	ByArrival bool `query:"by_arrival"` // since and until refer to the arrival in this log, not to the timestamp.
+	Unsettled bool `query:"unsettled"`  // Only the messages that the queue has not settled.
 	Body      ReplaySettings
 }
 
@@ -33,8 +34,10 @@ type ReplaySettings struct {
 type Replay struct {
 	Name  string `json:"name,omitempty"` // of the shovel; absent in a dry run
 	VHost string `json:"vhost"`
-	// Readers are the groups that read the target, or the queues and exchanges that are bound to it.
+	// Readers are the groups that read the target, or the queues, exchanges and MQTT subscribers that are bound to it.
 	Readers []string `json:"readers"`
 	// Oldest is the RFC 3339 time of the oldest stored message. It is absent unless since is earlier.
 	Oldest string `json:"oldest,omitempty"`
+	// Warning says that messages are left out, because they are in or behind an open Kafka transaction.
+	Warning string `json:"warning,omitempty"`
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -23,6 +24,11 @@ func previewRewind(c *request.Caller, req *api.RewindRequest) (*api.DiscardPrevi
 	err = c.WithConn(req.VHost, func(conn *broker.Conn) (err error) {
 		if rewindsShareGroup(c, req) {
 			res, err = conn.PreviewRewind(req.Name, to)
+			if err == nil && mayOmitEvictions(c, req, to, res.Restored) {
+				return kernel.Errorf(kernel.CodeUnavailable, "queue", req.Name,
+					"the number of messages that the limits of queue '%s' would drop is unknown, because its leader may run a "+
+						"release of cluster version 1; run `trivium cluster finalize`", req.Name)
+			}
 			return err
 		}
 
@@ -49,6 +55,16 @@ func previewRewind(c *request.Caller, req *api.RewindRequest) (*api.DiscardPrevi
 		}
 	}
 	return p.DiscardPreview, nil
+}
+
+// mayOmitEvictions reports whether the preview of a queue's rewind may have come from a leader that counts neither the
+// messages that come back nor those that the limits then drop. Such a leader reports none of either.
+func mayOmitEvictions(c *request.Caller, req *api.RewindRequest, to kernel.Position, restored int64) bool {
+	if c.Broker.View.State().Version() >= version.V2 || to.Kind == kernel.AtEnd {
+		return false
+	}
+	q, ok := c.Status.Queue(req.VHost, req.Name)
+	return restored == 0 || !ok || len(q.Topic.Locations()) > 1
 }
 
 // previewDeleteGroup counts the backlog of a share group, in all topics that it reads. A Kafka consumer group has only

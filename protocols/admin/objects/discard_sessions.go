@@ -3,6 +3,8 @@ package objects
 import (
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
@@ -17,11 +19,15 @@ func previewDeleteSession(c *request.Caller, req *api.MQTTSessionPath) (*api.Dis
 		return nil, err
 	}
 	if s.Incomplete {
-		return nil, NotCounted("session", req.Client)
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "session", req.Client,
+			"the messages of session '%s' cannot be counted, because a node did not answer or runs an older release", req.Client)
 	}
 
 	p := NewDiscardPreview()
 	p.Messages = s.Ready + s.Unacked
+	if s.UnsentBytes > 0 {
+		p.Uncounted = "any QoS 0 messages in the " + humanize.IBytes(uint64(s.UnsentBytes)) + " that the client has not read"
+	}
 	p.AddEffect("The session is deleted with %s.", Counted(s.Subscriptions, "subscription"))
 	if s.Connected {
 		p.AddEffect("The client is disconnected.")

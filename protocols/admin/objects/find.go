@@ -64,7 +64,7 @@ func findMessages(c *request.HTTPCaller, req *api.FindRequest) error {
 		addCopyStates(c.Caller, req.VHost, copies, result.Copies)
 		skipped := make([]api.SkippedPlace, len(result.Skipped))
 		for i, s := range result.Skipped {
-			skipped[i] = api.SkippedPlace{Place: placeOf(s.Topic), Reason: s.Err.Error()}
+			skipped[i] = describeSkipped(s)
 		}
 
 		page := api.FindResult{
@@ -83,6 +83,22 @@ func findMessages(c *request.HTTPCaller, req *api.FindRequest) error {
 		}
 		return writeMessages(c, page, copies, copyMemory, func(fc *api.FoundCopy) *string { return &fc.Payload })
 	})
+}
+
+func describeSkipped(s status.Skipped) api.SkippedPlace {
+	if s.Err != nil {
+		return api.SkippedPlace{Place: placeOf(s.Topic), Reason: s.Err.Error()}
+	}
+	return api.SkippedPlace{
+		Place:             placeOf(s.Topic),
+		Reason:            "it has " + behindTransaction(s.BehindTransaction),
+		BehindTransaction: s.BehindTransaction,
+	}
+}
+
+// behindTransaction describes the messages at a number of offsets that cannot be read yet.
+func behindTransaction(offsets int64) string {
+	return fmt.Sprintf("up to %s in or behind an open Kafka transaction", Counted(offsets, "message"))
 }
 
 func find(c *request.Caller, conn *broker.Conn, query status.FindQuery) (*status.FindResult, error) {

@@ -202,6 +202,9 @@ func rewindGroup(c *request.Caller, req *api.RewindRequest) (api.NoContent, erro
 	if err == nil {
 		c.Header().Set(api.RewoundHeader, strconv.FormatInt(res.Restored, 10))
 		c.Header().Set(api.DiscardedHeader, strconv.FormatInt(res.Discarded, 10))
+	}
+	isUnknown := res.Evicted == 0 && rewindsShareGroup(c, req) && mayOmitEvictions(c, req, to, 0)
+	if err == nil && !isUnknown {
 		c.Header().Set(api.EvictedHeader, strconv.FormatInt(res.Evicted, 10))
 	}
 	if err == nil && to.Kind == kernel.AtTime {

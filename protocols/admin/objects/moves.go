@@ -30,13 +30,33 @@ func moveMessages(c *request.Caller, req *api.MoveRequest) (*api.ResourceName, e
 	spec.Target.Exchange = body.Exchange
 	spec.Target.Key = body.Key
 	spec.Failing = body.Failing
+	spec.Warning = moveWarning(c, req.ObjectPath)
 	return startMove(c, spec)
 }
 
 func redrive(c *request.Caller, req *api.RedriveRequest) (*api.ResourceName, error) {
 	spec := newMove(c, "redrive", req.ObjectPath, req.Body)
 	spec.Redrive = true
+	spec.Warning = moveWarning(c, req.ObjectPath)
 	return startMove(c, spec)
+}
+
+// moveWarning says which messages of a queue a move cannot reach now, or returns "".
+func moveWarning(c *request.Caller, source api.ObjectPath) string {
+	q, ok := c.Status.Queue(source.VHost, source.Name)
+	if !ok {
+		return ""
+	}
+	unreachable, _ := c.Status.BehindTransaction(c.Ctx, q.Topic) // without a leader, the move begins later
+	return leavesOut("move", unreachable)
+}
+
+// leavesOut returns the warning of a move or replay whose source has a number of offsets that cannot be read yet, or "".
+func leavesOut(kind string, offsets int64) string {
+	if offsets == 0 {
+		return ""
+	}
+	return "the " + kind + " leaves out " + behindTransaction(offsets)
 }
 
 // newMove returns a shovel that empties a queue, and whose name begins with kind. The caller completes the target.

@@ -34,33 +34,47 @@ func DescribeSessions(c *request.Caller, sessions []status.Session, subscription
 		}
 	}
 
-	conns := c.Status.ConnectionsByID(c.Ctx, ids, false)
+	conns := map[uint64]*statuspb.Connection{}
+	var missing []string
+	if len(ids) > 0 {
+		var found []*statuspb.Connection
+		found, missing = c.Status.Connections(c.Ctx, &statuspb.ConnectionsRequest{Ids: ids, Backlog: true})
+		for _, conn := range found {
+			conns[conn.Id] = conn
+		}
+	}
+
 	list := make([]api.MQTTSession, 0, len(sessions))
 	for i := range sessions {
 		if s := &sessions[i]; canSeeSession(c, s) {
-			list = append(list, describeSession(s, conns[s.Description.GetConnection()].GetName()))
+			list = append(list, describeSession(s, conns[s.Description.GetConnection()], len(missing) > 0))
 		}
 	}
 	return list
 }
 
-func describeSession(s *status.Session, connection string) api.MQTTSession {
-	d := s.Description
+// describeSession describes a session with its connection, which may be nil. lacksNodes says that some node did not list
+// its connections.
+func describeSession(s *status.Session, conn *statuspb.Connection, lacksNodes bool) api.MQTTSession {
+	d, backlog := s.Description, conn.GetBacklog()
+	mayHaveBacklog := d.GetConnection() != 0 && !d.GetDurable() && d.GetSubscriptionCount() > 0
+	isBacklogUnknown := mayHaveBacklog && backlog == nil && (conn != nil || lacksNodes)
 	info := api.MQTTSession{
 		ClientID:      s.ClientID,
 		VHost:         s.Tenant,
 		DataGroup:     s.Location.Group,
 		User:          string(d.GetOwner()),
 		Connected:     d.GetConnection() != 0,
-		Connection:    connection,
+		Connection:    conn.GetName(),
 		Durable:       d.GetDurable(),
 		Expiry:        int64(time.Duration(d.GetExpiry()).Seconds()),
 		ExpiresAt:     d.GetExpiresAt(),
 		OfflineSince:  d.GetDetachedAt(),
 		Subscriptions: int(d.GetSubscriptionCount()),
-		Ready:         d.GetReady(),
-		Unacked:       d.GetUnacked(),
-		Incomplete:    s.Err != nil || d.GetIncomplete(),
+		Ready:         d.GetReady() + backlog.GetReady(),
+		Unacked:       d.GetUnacked() + backlog.GetUnacked(),
+		UnsentBytes:   backlog.GetUnsentBytes(),
+		Incomplete:    s.Err != nil || d.GetIncomplete() || isBacklogUnknown,
 	}
 	if time.Duration(d.GetExpiry()) == kernel.SessionForever {
 		info.Expiry = -1

@@ -8,8 +8,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -34,10 +36,27 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 		return nil, err
 	}
 
-	spec := newMove(c, "replay", req.ObjectPath, api.MessageSelection{Filter: filter})
+	selection := filter
+	if req.ByArrival { // the ranges of the replay then select the period
+		if _, err := predicate.Compile(filter); err != nil {
+			return nil, err
+		}
+		selection.Since, selection.Until = 0, 0
+	}
+
+	spec := newMove(c, "replay", req.ObjectPath, api.MessageSelection{Filter: selection})
 	spec.Source = shovel.Endpoint{Protocol: shovel.Kafka, Tenant: req.VHost, Topic: source.Name, Predeclared: true}
 	spec.Target = replayTarget(c, cmp.Or(body.VHost, req.VHost), body)
-	spec.Replay, err = c.Bridges.Shovels.PlanReplay(c.Ctx, source, filter)
+	unreachable, err := c.Status.BehindTransaction(c.Ctx, source) // first, so that a commit meanwhile hides nothing
+	if err != nil {
+		return nil, err
+	}
+	spec.Warning = leavesOut("replay", unreachable)
+
+	spec.Replay, err = c.Bridges.Shovels.PlanReplay(c.Ctx, source, selection)
+	if err == nil && req.ByArrival {
+		err = narrowToArrivals(c, source, spec.Replay, filter)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -49,12 +68,12 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 	if err := c.Bridges.Shovels.CheckPut(&spec); err != nil {
 		return nil, err
 	}
-	result := &api.Replay{VHost: req.VHost}
+	result := &api.Replay{VHost: req.VHost, Warning: spec.Warning}
 	result.Readers, err = checkReplayTarget(c, &spec.Target)
 	if err != nil {
 		return nil, err
 	}
-	result.Oldest, err = oldestAfter(c, filter.Since, source)
+	result.Oldest, err = oldestAfter(c, filter.Since, req.ByArrival, source)
 	if err != nil {
 		return nil, err
 	}
@@ -66,6 +85,21 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 	result.Name = spec.Name
 	_, err = startMove(c, spec)
 	return result, err
+}
+
+// narrowToArrivals restricts a replay to the records that arrived in the period of a filter.
+func narrowToArrivals(c *request.Caller, source *kernel.Topic, replay *shovel.Replay, filter predicate.Spec) error {
+	for i := range replay.Ranges {
+		r := &replay.Ranges[i]
+		whole := status.OffsetRange{Partition: r.Partition, Start: r.Start, End: r.End}
+		part, err := c.Status.ArrivedBetween(c.Ctx, source, whole, filter.Since, filter.Until)
+		if err != nil {
+			return err
+		}
+		r.Start, r.End = part.Start, part.End
+	}
+	replay.Ranges = slices.DeleteFunc(replay.Ranges, func(r shovel.ReplayRange) bool { return r.Start >= r.End })
+	return nil
 }
 
 // replaySource returns the topic that a replay reads, if the user may search it.
@@ -127,6 +161,9 @@ func checkReplayTarget(c *request.Caller, target *shovel.Endpoint) (readers []st
 			b := bindingInfo(c.Backend, &row)
 			readers = append(readers, fmt.Sprintf("%s '%s'", b.DestinationType, b.Destination))
 		}
+		if leadsToMQTT(c, x) {
+			readers = append(readers, "the MQTT subscribers of their topics")
+		}
 		slices.Sort(readers)
 		return slices.Compact(readers), nil
 	}
@@ -156,6 +193,28 @@ func checkReplayTarget(c *request.Caller, target *shovel.Endpoint) (readers []st
 	return readers, nil
 }
 
+// leadsToMQTT reports whether an exchange is amq.topic, or may pass messages to it through bindings or alternate exchanges.
+func leadsToMQTT(c *request.Caller, first kernel.Exchange) bool {
+	seen := map[string]bool{first.Name: true}
+	for pending := []kernel.Exchange{first}; len(pending) > 0; pending = pending[1:] {
+		from := &pending[0]
+		next := []string{from.Text("alternate-exchange")}
+		for _, row := range bindingsFrom(c, from.Tenant, from.Name) {
+			if b := bindingInfo(c.Backend, &row); b.DestinationType == "exchange" {
+				next = append(next, b.Destination)
+			}
+		}
+
+		for _, name := range next {
+			if x, ok := c.Status.Exchange(first.Tenant, name); ok && name != "" && !seen[name] {
+				seen[name] = true
+				pending = append(pending, x)
+			}
+		}
+	}
+	return seen[kernel.ExchangeTopic]
+}
+
 // readerKinds has a phrase for each api.LogGroup.Kind.
 var readerKinds = map[string]string{
 	"queue":  "the consumers of queue",
@@ -167,14 +226,14 @@ var readerKinds = map[string]string{
 
 // oldestAfter returns the RFC 3339 time from which the history of all the topics is complete, if that is after since.
 // Otherwise, and if since is 0, it returns "". since is in Unix milliseconds.
-func oldestAfter(c *request.Caller, since int64, topics ...*kernel.Topic) (string, error) {
+func oldestAfter(c *request.Caller, since int64, byArrival bool, topics ...*kernel.Topic) (string, error) {
 	if since == 0 {
 		return "", nil
 	}
 
 	var oldest int64
 	for _, topic := range topics {
-		start, err := c.Status.HistoryStart(c.Ctx, topic)
+		start, err := c.Status.HistoryStart(c.Ctx, topic, byArrival)
 		if err != nil {
 			return "", err
 		}
@@ -190,7 +249,8 @@ func oldestAfter(c *request.Caller, since int64, topics ...*kernel.Topic) (strin
 // a failure only leaves the header out.
 func reportOldest(c *request.Caller, req *api.RewindRequest, since int64) {
 	var topics []*kernel.Topic
-	if c.Header().Get(api.GroupKindHeader) == "" {
+	isQueue := c.Header().Get(api.GroupKindHeader) == ""
+	if isQueue {
 		if q, err := queue(c, req.VHost, req.Name); err == nil {
 			topics = append(topics, q.Topic)
 		}
@@ -201,7 +261,7 @@ func reportOldest(c *request.Caller, req *api.RewindRequest, since int64) {
 		}
 	}
 
-	if oldest, _ := oldestAfter(c, since, topics...); oldest != "" {
+	if oldest, _ := oldestAfter(c, since, isQueue, topics...); oldest != "" {
 		c.Header().Set(api.OldestHeader, oldest)
 	}
 }

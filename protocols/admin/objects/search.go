@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -57,7 +58,8 @@ func searchMessages(c *request.HTTPCaller, req *api.SearchRequest) error {
 				Undecoded:    result.Undecoded,
 				Total:        int64(result.Total),
 			},
-			Position: int64(result.Position),
+			Position:          int64(result.Position),
+			BehindTransaction: result.BehindTransaction,
 		}
 		if next := result.Next; !result.Done {
 			page.Cursor = fmt.Sprintf("%d:%d:%d", next.Partition, next.Offset, next.End)
@@ -68,16 +70,18 @@ func searchMessages(c *request.HTTPCaller, req *api.SearchRequest) error {
 				return err
 			}
 		}
-		return writeMessages(c, page, messages, browsedMemory, browsedPayload)
+		return writeMessages(c, page, messages, matchMemory, func(m *api.MatchedMessage) *string { return &m.Payload })
 	})
 }
 
+func matchMemory(m *api.MatchedMessage) int { return browsedMemory(&m.BrowsedMessage) }
+
 // onlyUnsettled removes the settled messages. It fails if a state is unknown, so that no message is missed.
-func onlyUnsettled(messages []api.BrowsedMessage) ([]api.BrowsedMessage, error) {
-	if slices.ContainsFunc(messages, func(m api.BrowsedMessage) bool { return m.Settled == nil }) {
+func onlyUnsettled(messages []api.MatchedMessage) ([]api.MatchedMessage, error) {
+	if slices.ContainsFunc(messages, func(m api.MatchedMessage) bool { return m.Settled == nil }) {
 		return nil, kernel.NewError(kernel.CodeUnavailable, "the queue's leader has not said which messages are settled")
 	}
-	return slices.DeleteFunc(messages, func(m api.BrowsedMessage) bool { return *m.Settled }), nil
+	return slices.DeleteFunc(messages, func(m api.MatchedMessage) bool { return *m.Settled }), nil
 }
 
 func search(c *request.Caller, b *status.Browser, req *api.SearchRequest, limits browseLimits) (*status.SearchResult, error) {
@@ -89,6 +93,7 @@ func search(c *request.Caller, b *status.Browser, req *api.SearchRequest, limits
 	// Ask for a few extra bytes, so that describePayload can tell whether the limit cuts the payload or a UTF-8
 	// character.
 	query := status.SearchQuery{Predicate: spec, MaxMatches: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
+	query.ByArrival = req.ByArrival
 	if req.Cursor != "" {
 		if _, err := fmt.Sscanf(req.Cursor, "%d:%d:%d", &query.From.Partition, &query.From.Offset, &query.From.End); err != nil {
 			return nil, rest.BadRequest("cursor must be that of a previous search response")
@@ -147,7 +152,13 @@ func timeParameter(name, text string) (int64, error) {
 	return t.UnixMilli(), nil
 }
 
-func describeMatches(c *request.Caller, b *status.Browser, topic string, matches []status.Match, truncate int) []api.BrowsedMessage {
+func describeMatches(
+	c *request.Caller,
+	b *status.Browser,
+	topic string,
+	matches []status.Match,
+	truncate int,
+) []api.MatchedMessage {
 	messages := make([]api.BrowsedMessage, len(matches))
 	first := 0 // of the current partition
 	for i := range matches {
@@ -159,5 +170,10 @@ func describeMatches(c *request.Caller, b *status.Browser, topic string, matches
 			first = i + 1
 		}
 	}
-	return messages
+
+	matched := make([]api.MatchedMessage, len(matches))
+	for i, m := range messages {
+		matched[i] = api.MatchedMessage{Arrived: cmp.Or(matches[i].Arrived, m.Timestamp), BrowsedMessage: m}
+	}
+	return matched
 }

@@ -53,12 +53,16 @@ func findCommand(a *command.App) *cobra.Command {
 func find(a *command.App, c *command.Client, query *api.FindRequest, limit int) error {
 	query.Truncate = new(shownPayload(a))
 	isFromStart := query.Cursor == ""
-	rows, denied, err := collectCopies(c, query, limit)
+	rows, left, err := collectCopies(c, query, limit)
 	if err != nil && len(rows) == 0 {
 		return err
 	}
 
 	printCursor(query.Cursor)
+	for _, s := range left.behindTransactions {
+		fmt.Fprintf(a.ErrOut, "Copies in %v may be missing, because %s.\n", placeText(s.Kind, s.Name), s.Reason)
+	}
+
 	copies := make([]foundCopy, len(rows))
 	for i, row := range rows {
 		copies[i].row = row
@@ -69,10 +73,16 @@ func find(a *command.App, c *command.Client, query *api.FindRequest, limit int) 
 
 	slices.SortStableFunc(copies, compareArrival)
 	if a.Format == "table" {
-		if denied > 0 {
-			a.Say("Queues and topics that you may not read were left out: %d.", denied)
+		if left.denied > 0 {
+			a.Say("Queues and topics that you may not read were left out: %d.", left.denied)
 		}
-		isWhole := err == nil && denied == 0 && isFromStart && query.Cursor == "" && query.Until == ""
+		if len(copies) == 0 && len(left.behindTransactions) > 0 {
+			_, err := fmt.Fprintln(a.Out, "No copy found before the open transactions. What is behind them is unknown.")
+			return err
+		}
+
+		isComplete := err == nil && left.denied == 0 && len(left.behindTransactions) == 0
+		isWhole := isComplete && isFromStart && query.Cursor == "" && query.Until == ""
 		return errors.Join(err, printCopies(a.Out, copies, isWhole))
 	}
 
@@ -82,9 +92,15 @@ func find(a *command.App, c *command.Client, query *api.FindRequest, limit int) 
 	return errors.Join(err, a.Print(rows, nil))
 }
 
+// leftOut is what a search has passed over without failing.
+type leftOut struct {
+	denied             int // the queues and topics that the user may not read
+	behindTransactions []api.SkippedPlace
+}
+
 // collectCopies requests pages of results until it has limit copies or the search ends. A limit of 0 means no limit. It
-// leaves the cursor for the next page in query.Cursor. denied counts the queues and topics that the user may not read.
-func collectCopies(c *command.Client, query *api.FindRequest, limit int) (found command.RawList, denied int, err error) {
+// leaves the cursor for the next page in query.Cursor.
+func collectCopies(c *command.Client, query *api.FindRequest, limit int) (found command.RawList, left leftOut, err error) {
 	const steps = 1000 // progress units per queue or topic
 	var scanned, undecoded int64
 	defer func() { printUndecoded(undecoded) }()
@@ -98,14 +114,18 @@ func collectCopies(c *command.Client, query *api.FindRequest, limit int) (found 
 		query.Count = new(nextPageSize(limit, len(found)))
 		var page findPage
 		if err := getSearchPage(c, api.FindMessages.Call(*query), &page); err != nil {
-			return found, denied, errors.Join(append(skipped, err)...)
+			return found, left, errors.Join(append(skipped, err)...)
 		}
 
 		found = append(found, page.Messages...)
 		scanned += page.Scanned
-		denied += page.Denied
+		left.denied += page.Denied
 		undecoded += page.Undecoded
 		for _, s := range page.Skipped {
+			if s.BehindTransaction > 0 {
+				left.behindTransactions = append(left.behindTransactions, s)
+				continue
+			}
 			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", placeText(s.Kind, s.Name), s.Reason))
 		}
 
@@ -116,5 +136,5 @@ func collectCopies(c *command.Client, query *api.FindRequest, limit int) (found 
 		p.Update(int64(page.Position*steps), page.Total*steps)
 	}
 
-	return found, denied, errors.Join(skipped...)
+	return found, left, errors.Join(skipped...)
 }

@@ -42,7 +42,9 @@ func rewindGroup(a *command.App) *cobra.Command {
 			return sendRewind(a, c, api.RewindGroup.Call(api.RewindRequest{ObjectPath: a.Object(args[0]), Body: body}), discard)
 		})
 
-	cmd.Long = cmd.Short + ".\nAt a terminal, the command asks before it discards, skips or dead-letters messages.\n" +
+	cmd.Long = cmd.Short + ".\n" +
+		"For a queue or share group, a time is that of the arrival in it. For a Kafka consumer group, it is a timestamp.\n" +
+		"At a terminal, the command asks before it discards, skips or dead-letters messages.\n" +
 		"Elsewhere it changes nothing if a queue or share group has unacknowledged messages before the offset or time,\n" +
 		"unless --discard, --yes or --max-discard is given. A move to end needs none of them."
 	cmd.Flags().BoolVar(&discard, "discard", false, "discard the unacknowledged messages before the offset or time")

@@ -39,7 +39,7 @@ func replayCommand(a *command.App, what, kind string) *cobra.Command {
 		"  trivium %[1]s replay billing billing --mqtt-topic 'ev/acme/#' --since 2h --dry-run", what)
 
 	flags.registerConditions(cmd, "were published")
-	flags.registerUnsettled(cmd)
+	flags.registerForLog(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&flags.toExchange, "to-exchange", false, "TARGET is an exchange")
 	f.StringVar(&flags.routingKey, "routing-key", "", "routing `key` for the exchange (default: that of each message)")
@@ -67,7 +67,8 @@ func (r *replayFlags) request(cmd *cobra.Command, target string) (req api.Replay
 		return req, command.Usagef("give either --dry-run or --detach")
 	}
 
-	req = api.ReplayRequest{Unsettled: r.unsettled, Body: api.ReplaySettings{VHost: r.tenant, Queue: target}}
+	req = api.ReplayRequest{ByArrival: r.byArrival, Unsettled: r.unsettled}
+	req.Body = api.ReplaySettings{VHost: r.tenant, Queue: target}
 	if r.toExchange {
 		req.Body.Queue, req.Body.Exchange = "", &target
 	}
@@ -96,6 +97,7 @@ func replay(a *command.App, c *command.Client, req api.ReplayRequest, flags *rep
 	}
 
 	if a.MayAsk {
+		sayWarning(a, planned.Warning)
 		if err := a.Confirm(fmt.Sprintf("Replay the matching messages of '%s'?", req.Name)); err != nil {
 			return err
 		}
@@ -113,6 +115,7 @@ func sayOldest(a *command.App, oldest string) {
 // countReplay prints how many messages a replay would copy.
 func countReplay(a *command.App, c *command.Client, req *api.ReplayRequest) error {
 	query := &api.SearchRequest{LogPath: req.LogPath, Conditions: req.Conditions, Unsettled: req.Unsettled}
+	query.ByArrival = req.ByArrival
 	query.Truncate = new(0)
 
 	count, err := eachMatchPage(c, query, 0, func(command.RawList) error { return nil })

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -33,16 +34,17 @@ var errCaseWithoutText = command.Usagef("--ignore-case has no effect without a t
 type searchFlags struct {
 	text, key, topic, trace, since, until, cursor string
 	headers, fields                               []string
-	ignoreCase, unsettled                         bool
+	ignoreCase, unsettled, byArrival              bool
 	limit                                         int
 }
 
 // searchPage is a response of the search API.
 type searchPage struct {
-	Messages        command.RawList
-	Cursor          string
-	Position, Total int64
-	Undecoded       int64
+	Messages          command.RawList
+	Cursor            string
+	Position, Total   int64
+	Undecoded         int64
+	BehindTransaction int64 `json:"behind_transaction"`
 }
 
 // searchCommand returns the search command of queues or topics. kind is the API's kind of
@@ -59,6 +61,7 @@ func searchCommand(a *command.App, what, kind string) *cobra.Command {
 			query := &api.SearchRequest{
 				LogPath:    api.LogPath{ObjectPath: a.Object(args[0]), Kind: kind},
 				Conditions: conditions,
+				ByArrival:  s.byArrival,
 				Unsettled:  s.unsettled,
 				Cursor:     s.cursor,
 			}
@@ -67,7 +70,7 @@ func searchCommand(a *command.App, what, kind string) *cobra.Command {
 	cmd.Example = fmt.Sprintf(
 		"  trivium %[1]s search orders A-1042\n  trivium %[1]s search orders --field customer.id=7 --since 2h -o json > found.json", what)
 	s.register(cmd, "were published")
-	s.registerUnsettled(cmd)
+	s.registerForLog(cmd)
 	return cmd
 }
 
@@ -78,7 +81,10 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	cmd.Flags().StringVar(&s.cursor, "cursor", "", "continue an earlier search at this `position`")
 }
 
-func (s *searchFlags) registerUnsettled(cmd *cobra.Command) {
+// registerForLog adds the flags that apply only within one queue or topic.
+func (s *searchFlags) registerForLog(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&s.byArrival, "by-arrival", false,
+		"apply --since and --until to the arrival in NAME, which is later for a message that was moved or dead-lettered")
 	cmd.Flags().BoolVar(&s.unsettled, "unsettled", false, "only the messages that the queue has not settled")
 }
 
@@ -108,6 +114,9 @@ func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.C
 	}
 	if s.ignoreCase && s.text == "" {
 		return conditions, errCaseWithoutText
+	}
+	if s.byArrival && s.since == "" && s.until == "" {
+		return conditions, command.Usagef("--by-arrival has no effect without --since or --until")
 	}
 	if s.limit < 0 {
 		return conditions, command.Usagef("--limit must not be negative")
@@ -157,9 +166,14 @@ func search(a *command.App, c *command.Client, query *api.SearchRequest, limit i
 	query.Truncate = new(shownPayload(a))
 	out := a.NewListPrinter([]command.Column{
 		{"partition", "partition"}, {"offset", "offset"}, {"state", "state"}, {"routing-key", "routing_key"}, {"key", "key"},
-		{"size", "payload_bytes"}, {"payload", "payload"},
+		{"size", "payload_bytes"}, {"published", "timestamp"}, {"arrived", "arrived"}, {"payload", "payload"},
 	})
-	found, err := eachMatchPage(c, query, limit, out.Add)
+	found, err := eachMatchPage(c, query, limit, func(matches command.RawList) error {
+		if err := editTableRows(a, matches, formatTimes); err != nil {
+			return err
+		}
+		return out.Add(matches)
+	})
 	if err != nil && found == 0 {
 		return err
 	}
@@ -169,11 +183,44 @@ func search(a *command.App, c *command.Client, query *api.SearchRequest, limit i
 	return err
 }
 
+// formatTimes shows the times of a match in local time, as --since takes them.
+func formatTimes(match map[string]any) {
+	for _, field := range []string{"timestamp", "arrived"} {
+		if ms, ok := match[field].(int64); ok {
+			match[field] = time.UnixMilli(ms).Format(time.RFC3339)
+		}
+	}
+}
+
+// editTableRows changes rows in place, if they are going to be printed as a table. Other formats show what the node has sent.
+func editTableRows(a *command.App, rows command.RawList, edit func(row map[string]any)) error {
+	if a.Format != "table" {
+		return nil
+	}
+
+	for i := range rows {
+		decoded, err := command.Decode(rows[i])
+		if err != nil {
+			return err
+		}
+		if row, ok := decoded.(map[string]any); ok {
+			edit(row)
+		}
+		if rows[i], err = json.Marshal(decoded); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // eachMatchPage passes pages of matches to use until it has had limit matches or the search ends, and returns their number.
 // A limit of 0 means no limit. It leaves the cursor for the next page in query.Cursor.
 func eachMatchPage(c *command.Client, query *api.SearchRequest, limit int, use func(command.RawList) error) (found int, err error) {
-	var undecoded int64
-	defer func() { printUndecoded(undecoded) }()
+	var undecoded, behindTransaction int64
+	defer func() {
+		printUndecoded(undecoded)
+		printBehindTransaction(behindTransaction)
+	}()
 	p := apiclient.NewProgress("searching", func(done, total int64) string {
 		return fmt.Sprintf("%d of %d messages, %d found", done, total, found)
 	})
@@ -191,6 +238,7 @@ func eachMatchPage(c *command.Client, query *api.SearchRequest, limit int, use f
 		}
 		found += len(page.Messages)
 		undecoded += page.Undecoded
+		behindTransaction += page.BehindTransaction
 		query.Cursor = page.Cursor
 		if page.Cursor == "" {
 			break
@@ -204,6 +252,14 @@ func eachMatchPage(c *command.Client, query *api.SearchRequest, limit int, use f
 func printUndecoded(n int64) {
 	if n > 0 {
 		fmt.Fprintf(os.Stderr, "The search could not decode the payload of %s. It reads fields only in JSON, and gzip up to 16 MiB.\n",
+			apiclient.MessageCount(n))
+	}
+}
+
+// printBehindTransaction says how many messages a search could not reach, if any.
+func printBehindTransaction(n int64) {
+	if n > 0 {
+		fmt.Fprintf(os.Stderr, "The search has left out up to %s in or behind an open Kafka transaction.\n",
 			apiclient.MessageCount(n))
 	}
 }

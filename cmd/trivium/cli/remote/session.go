@@ -42,6 +42,10 @@ func listSessions(a *command.App) *cobra.Command {
 			return err
 		}
 
+		if err := editTableRows(a, rows, markUncounted); err != nil {
+			return err
+		}
+
 		err = a.PrintList(rows)
 		if err == nil && len(missing) > 0 {
 			return fmt.Errorf("the list is incomplete: the data groups %v did not answer", missing)
@@ -55,8 +59,16 @@ func listSessions(a *command.App) *cobra.Command {
 	return a.AsList([]command.Column{
 		{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"}, {"connected", "connected"},
 		{"subscriptions", "subscriptions"}, {"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},
-		{"expiry", "expiry_seconds"}, command.WideOnly, {"data-group", "data_group"},
+		{"expiry", "expiry_seconds"}, command.WideOnly, {"data-group", "data_group"}, {"unsent", "unsent_bytes"},
 	}, cmd)
+}
+
+// markUncounted replaces the counts of a session that lack a part.
+func markUncounted(session map[string]any) {
+	if session["incomplete"] == true {
+		session["messages_ready"] = "unknown"
+		session["messages_unacknowledged"] = "unknown"
+	}
 }
 
 // readSessions follows the cursor until it has limit sessions, or all if limit is 0. It also returns

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 
@@ -102,9 +101,7 @@ func setShovel(a *command.App) *cobra.Command {
 			}
 			var status struct{ Warning string }
 			_ = c.Do(api.GetShovel.Call(a.Object(args[0])), &status) // it may have finished already
-			if status.Warning != "" {
-				fmt.Fprintln(os.Stderr, "trivium: warning:", command.Cell(apiclient.SayTenant(status.Warning)))
-			}
+			sayWarning(a, status.Warning)
 			return nil
 		})
 
@@ -208,6 +205,13 @@ func redriveMessages(a *command.App) *cobra.Command {
 	return cmd
 }
 
+// sayWarning prints the warning of a shovel, unless that is empty.
+func sayWarning(a *command.App, warning string) {
+	if warning != "" {
+		fmt.Fprintln(a.ErrOut, "trivium: warning:", command.Cell(apiclient.SayTenant(warning)))
+	}
+}
+
 // pollInterval is how often a command asks for the progress of shovels.
 const pollInterval = 200 * time.Millisecond
 
@@ -225,6 +229,9 @@ func runMove(a *command.App, c *command.Client, start api.Call, flags *moveFlags
 
 	name := move.Name
 	if flags.detach {
+		if c.Do(api.GetShovel.Call(a.Object(name)), &move) == nil { // it has started, so a failure only omits the warning
+			sayWarning(a, move.Warning)
+		}
 		_, err := fmt.Fprintln(a.Out, name)
 		return err
 	}
@@ -259,6 +266,8 @@ func runMove(a *command.App, c *command.Client, start api.Call, flags *moveFlags
 	} else if err := a.PrintOne(row); err != nil {
 		return err
 	}
+	sayWarning(a, move.Warning)
+
 	// The move has finished, but the exit code must show that messages were left behind or lost.
 	var faults []string
 	if move.TargetDropped > 0 {

@@ -62,6 +62,7 @@ func testUpgradeFromRelease(t *testing.T, from version.Number) {
 	clustertest.WantCommand(t, first, "queue create replayed", 0, "")
 	if from == version.V1 {
 		clustertest.WantCommand(t, first, "queue replay "+queue+" replayed --until 0s", 1, "finalize")
+		clustertest.WantCommand(t, first, "group rewind "+queue+" start --dry-run", 1, "is unknown")
 	}
 	clustertest.WantCommand(t, first, "queue search "+queue+" --until 0s", 0, "STOMP")
 	upgradeStep(a, "finalize", nil, func() {

@@ -125,8 +125,9 @@ func (x *StepRequest) GetDescribe() *Describe {
 // Describe restricts a step to the records that were appended in a range of Unix milliseconds.
 type Describe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Since         int64                  `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"` // inclusive; 0 is no bound
-	Until         int64                  `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"` // exclusive; 0 is no bound
+	Since         int64                  `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`                                      // inclusive; 0 is no bound
+	Until         int64                  `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`                                      // exclusive; 0 is no bound
+	WithoutGroups bool                   `protobuf:"varint,3,opt,name=without_groups,json=withoutGroups,proto3" json:"without_groups,omitempty"` // the matches need no groups; a release of cluster version 2 sends them anyway
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -173,6 +174,13 @@ func (x *Describe) GetUntil() int64 {
 		return x.Until
 	}
 	return 0
+}
+
+func (x *Describe) GetWithoutGroups() bool {
+	if x != nil {
+		return x.WithoutGroups
+	}
+	return false
 }
 
 // RecordState is a leader.RecordState.
@@ -450,10 +458,11 @@ const file_kernel_broker_status_statuspb_search_proto_rawDesc = "" +
 	"\vmax_matches\x18\x06 \x01(\x05R\n" +
 	"maxMatches\x12#\n" +
 	"\rpayload_bytes\x18\a \x01(\x05R\fpayloadBytes\x124\n" +
-	"\bdescribe\x18P \x01(\v2\x18.trivium.status.DescribeR\bdescribe\"6\n" +
+	"\bdescribe\x18P \x01(\v2\x18.trivium.status.DescribeR\bdescribe\"]\n" +
 	"\bDescribe\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\xc5\x01\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\x12%\n" +
+	"\x0ewithout_groups\x18\x03 \x01(\bR\rwithoutGroups\"\xc5\x01\n" +
 	"\vRecordState\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x16\n" +
 	"\x06replay\x18\x02 \x01(\bR\x06replay\x12\x14\n" +

@@ -175,7 +175,7 @@ export function Find() {
           skipped.length > 0 &&
           html`
           <${Alert} tone="warning">
-            Copies may be missing. Failed to search ${skipped
+            Copies may be missing. Failed to search ${skipped[0].behind_transaction && "all of "}${skipped
               .slice(0, 10)
               .map((s) => s.name || placeKinds[s.kind])
               .join(", ")}${skipped.length > 10 && ` and ${count(skipped.length - 10)} more`}: ${skipped[0].reason}.
@@ -196,7 +196,7 @@ export function Find() {
           search?.done &&
           copies.length === 0 &&
           html`
-          <${Empty} icon="search" title="No copy found">${vhosts.get().length > 1 && `Only tenant ${vhost} was searched. `}Messages that retention has deleted cannot be found. MQTT sessions and temporary queues delete a message when it is acknowledged.<//>`
+          <${Empty} icon="search" title=${skipped.length > 0 ? "No copy found in what could be searched" : "No copy found"}>${vhosts.get().length > 1 && `Only tenant ${vhost} was searched. `}Messages that retention has deleted cannot be found. MQTT sessions and temporary queues delete a message when it is acknowledged.<//>`
         }
       <//>
       ${copies.map((m) => html`<${Copy} key=${copyKey(m)} vhost=${vhost} copy=${m} copies=${copies} isWhole=${isWhole} />`)}

@@ -79,7 +79,14 @@ export function rewindGroup({ vhost, name, kafka, topic }) {
         label: "New position",
         options: { start: "Oldest message", time: "A point in time", offset: "An offset", end: "End of the log" },
       },
-      { name: "time", label: "Time", type: "datetime-local", required: true, when: (v) => v.to === "time" },
+      {
+        name: "time",
+        label: "Time",
+        help: kafka ? "By the messages' timestamps." : "By the messages' arrival in this queue.",
+        type: "datetime-local",
+        required: true,
+        when: (v) => v.to === "time",
+      },
       { name: "offset", label: "Offset", type: "number", min: 0, required: true, when: (v) => v.to === "offset" },
     ],
     submit({ to, time, offset }) {

@@ -110,12 +110,13 @@ export function MessageDetails({ message: m }) {
     ${deaths && html`<${DeathHistory} deaths=${deaths} />`}`;
 }
 
-function MessageRow({ message: m, showPartition, showState, hasDeadLetters }) {
+function MessageRow({ message: m, showPartition, showState, showArrival, hasDeadLetters }) {
   const state = m.state === "settled" && hasDeadLetters ? settledOrDead : states[m.state];
   const details = () => html`<${MessageDetails} message=${m} />`;
   return html`
-    <${ExpandableRow} label="${showPartition ? `${m.partition} : ` : ""}${count(m.offset)}" columns=${showState ? 7 : 6} details=${details}>
+    <${ExpandableRow} label="${showPartition ? `${m.partition} : ` : ""}${count(m.offset)}" columns=${6 + Number(showState) + Number(showArrival)} details=${details}>
       <td class="text-nowrap"><${Muted}>${dateTime(m.timestamp)}<//></td>
+      ${showArrival && html`<td class="text-nowrap"><${Muted}>${dateTime(m.arrived)}<//></td>`}
       <td><${Protocol} name=${m.protocol} /></td>
       <td class="clipped key">${m.key || m.routing_key}</td>
       <td class="clipped preview">${preview(m)}</td>
@@ -126,17 +127,18 @@ function MessageRow({ message: m, showPartition, showState, hasDeadLetters }) {
 
 export function Messages({ messages, showPartition, hasDeadLetters, onInspect }) {
   const showState = messages.some((m) => m.state);
+  const showArrival = messages.some((m) => m.arrived);
   return html`
     <${Scroller}>
       <table class="table table-hover">
         <thead>
           <tr>
-            <th>${showPartition ? "Partition : offset" : "Offset"}</th><th>Time</th><th>From</th><th>Key</th><th>Payload</th>
+            <th>${showPartition ? "Partition : offset" : "Offset"}</th>${showArrival ? html`<th>Published</th><th>Arrived</th>` : html`<th>Time</th>`}<th>From</th><th>Key</th><th>Payload</th>
             <th class="text-end">Size</th>${showState && html`<th>State</th>`}
           </tr>
         </thead>
         <tbody onClick=${onInspect}>
-          ${messages.map((m) => html`<${MessageRow} key="${m.partition}:${m.offset}" message=${m} showPartition=${showPartition} showState=${showState} hasDeadLetters=${hasDeadLetters} />`)}
+          ${messages.map((m) => html`<${MessageRow} key="${m.partition}:${m.offset}" message=${m} showPartition=${showPartition} showState=${showState} showArrival=${showArrival} hasDeadLetters=${hasDeadLetters} />`)}
         </tbody>
       </table>
     <//>`;

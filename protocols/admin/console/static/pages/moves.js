@@ -40,7 +40,7 @@ export async function followMove(started, done, left, signal) {
   const url = statusUrl(started);
   for (const deadline = Date.now() + moveWait; Date.now() < deadline; ) {
     await new Promise((resolve) => setTimeout(resolve, 250));
-    const { state, reason, forwarded, refused, last_error, target_dropped } = await request("GET", url);
+    const { state, reason, forwarded, refused, last_error, target_dropped, warning } = await request("GET", url);
     if (signal.aborted) {
       const failure = (error) => ({ text: "Failed to cancel. See Shovels.", details: [error.message] });
       return cancelMove(url, done).catch(failure);
@@ -54,7 +54,7 @@ export async function followMove(started, done, left, signal) {
     if (refused > 0)
       throw new Error(`${moved}, and left ${plural(refused, "message")} ${left}. The last: ${last_error}.${dropped}`);
     if (dropped) throw new Error(`${moved}.${dropped}`);
-    return `${moved}.`;
+    return warning ? { text: `${moved}.`, warnings: [`Note that ${warning}.`] } : `${moved}.`;
   }
   return "The messages are on their way. See Shovels for the progress, or to stop them.";
 }

@@ -17,7 +17,7 @@ import {
   vhostColumn,
 } from "../components.js";
 import { confirmDiscard } from "../discard.js";
-import { dateTime, duration } from "../format.js";
+import { bytes, count, dateTime, duration } from "../format.js";
 import { mayManageClientOf } from "../permissions.js";
 import { inSelectedVhost, navigate, route } from "../state.js";
 import { RecentEvents } from "./client-events.js";
@@ -48,6 +48,15 @@ function deleteSession(s) {
   });
 }
 
+/**
+ * Returns the columns that count messages. They show a row's counts as unknown unless it is counted.
+ * @param {(row: object) => boolean} isCounted
+ */
+function backlogColumns(isCounted) {
+  const columns = [numberColumn("Queued", "messages_ready"), numberColumn("In flight", "messages_unacknowledged")];
+  return columns.map((column) => ({ ...column, cell: (row) => column.cell(isCounted(row) ? row : {}) }));
+}
+
 export function Sessions() {
   const columns = [
     {
@@ -61,8 +70,7 @@ export function Sessions() {
     { title: "User", sort: "user", cell: (s) => s.user },
     { title: "Expires", cell: expiry },
     numberColumn("Subscriptions", "subscriptions"),
-    numberColumn("Queued", "messages_ready"),
-    numberColumn("In flight", "messages_unacknowledged"),
+    ...backlogColumns((s) => !s.incomplete),
     {
       cell: (s) =>
         mayManageClientOf(s.user) &&
@@ -88,8 +96,7 @@ export function Session({ args: [vhost, clientID] }) {
           ? html`<${Link} to=${["topics", vhost, sub.topic]} query=${{ kind: sub.topic_kind }}>${sub.topic}<//>`
           : html`<${Muted}>${storageNames[sub.storage]}<//>`,
     },
-    numberColumn("Queued", "messages_ready"),
-    numberColumn("In flight", "messages_unacknowledged"),
+    ...backlogColumns((sub) => sub.storage !== "memory"),
   ];
   return html`
     <${Page} title=${clientID} parent=${["MQTT sessions", "sessions"]} badges=${s && html`<${State} session=${s} />`}
@@ -105,6 +112,9 @@ export function Session({ args: [vhost, clientID] }) {
             ],
             ["Offline since", offlineSince(s)],
             ["Expires", expiry(s)],
+            ["Queued", s.incomplete ? "Unknown" : count(s.messages_ready)],
+            ["In flight", s.incomplete ? "Unknown" : count(s.messages_unacknowledged)],
+            ["Not read by the client", s.unsent_bytes && bytes(s.unsent_bytes)],
             ["Data group", s.data_group],
           ]} />
         <//>

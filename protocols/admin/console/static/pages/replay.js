@@ -13,10 +13,11 @@ export function replayMessages(name, url) {
   let warnedOf;
   async function submit({ to, target }, _, signal) {
     const body = { [to]: target };
-    const { readers, oldest } = await request("POST", url, { body: { ...body, dry_run: true } });
+    const { readers, oldest, warning } = await request("POST", url, { body: { ...body, dry_run: true } });
     const warnings = [
       readers.length > 0 && `The copies can reach ${readers.join(", ")}.`,
       oldest && `The oldest stored message is from ${oldest}, so the time before that is not covered.`,
+      warning && `Note that ${warning}.`,
     ].filter(Boolean);
 
     if (warnings.length > 0 && warnedOf !== JSON.stringify(body)) {

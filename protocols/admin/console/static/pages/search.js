@@ -19,6 +19,7 @@ const inputs = [
   { name: "field", label: "JSON field", placeholder: "order.id=1042" },
   { name: "since", label: "From", type: "datetime-local" },
   { name: "until", label: "Until", type: "datetime-local" },
+  { name: "by_arrival", label: "Times refer to", options: { "": "First publish", true: "Arrival here" } },
 ];
 
 const isTime = (input) => input.type === "datetime-local";
@@ -71,6 +72,7 @@ export function useSearch(url, inputs) {
           total,
           scanned,
           undecoded,
+          behind_transaction = 0,
         } = await request("GET", withQuery(url, query), { signal, timeout: 60000 });
         const messages = [...state.messages, ...found];
         state = { ...state, skipped: [...state.skipped, ...skipped], scanned: state.scanned + scanned };
@@ -82,6 +84,7 @@ export function useSearch(url, inputs) {
           total,
           denied: state.denied + denied,
           undecoded: (state.undecoded ?? 0) + undecoded,
+          behindTransaction: (state.behindTransaction ?? 0) + behind_transaction,
           done: !cursor,
           running: Boolean(cursor) && messages.length < limit,
         };
@@ -108,6 +111,18 @@ function Progress({ search: { messages, position = 0, total, undecoded, running,
       <progress aria-label="Search progress" max=${total || 1} value=${position} />
       <span role="status">${running ? "Searching" : "Stopped"}${total != null && ` at ${count(position)} of ${plural(total, "message")}`}, ${found}${unread}</span>
     </div>`;
+}
+
+/**
+ * The control of one condition.
+ * @param {{name: string, type?: string, placeholder?: string, options?: Record<string, string>}} input
+ */
+function Condition({ type = "text", options, ...attributes }) {
+  if (options) {
+    const choices = Object.entries(options).map(([value, text]) => html`<option value=${value}>${text}</option>`);
+    return html`<select class="form-select form-select-sm" ...${attributes}>${choices}</select>`;
+  }
+  return html`<input class="form-control form-control-sm" type=${type} step=${type === "text" ? null : 1} spellcheck=${false} autocomplete="off" ...${attributes} />`;
 }
 
 /** The conditions of a search: a text, and the given inputs. It writes them into the address, and then calls onSearch. */
@@ -140,10 +155,7 @@ export function SearchForm({ inputs, onSearch }) {
         <${Button} type="submit" variant="primary" icon="search">Search<//>
       </div>
       <div class="conditions">
-        ${inputs.map(
-          ({ label, type = "text", ...attributes }) => html`
-          <label>${label}<input class="form-control form-control-sm" type=${type} step=${type === "text" ? null : 1} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`,
-        )}
+        ${inputs.map(({ label, ...input }) => html`<label>${label}<${Condition} ...${input} /></label>`)}
       </div>
     </form>`;
 }
@@ -184,6 +196,7 @@ export function MessageSearch({ name, url, kind, partitions, hasDeadLetters }) {
     <${Card}>
       <${SearchForm} inputs=${inputs} onSearch=${restart} />
       ${search?.error && html`<${SearchError} error=${search.error} />`}
+      ${search?.behindTransaction > 0 && html`<${Alert} tone="warning">The search has left out up to ${plural(search.behindTransaction, "message")} in or behind an open Kafka transaction.<//>`}
       ${
         search &&
         html`
