@@ -110,7 +110,9 @@ func TestPublishBesideADeletionIsCountedOrUnroutable(t *testing.T) {
 				defer close(answered)
 				resp, err = s.node.API().Send(http.MethodDelete, "queues/%2F/"+queue+"?"+condition, nil)
 			})
-			time.Sleep(time.Duration(i) * 100 * time.Microsecond) // varies how the two meet
+			for range i / 2 { // round trips, which vary how the two meet
+				harness.Must(t, ch.Qos(0, 0, false))
+			}
 			confirmed := publishUntilUnroutable(t, ch, returns, queue, answered)
 			deleting.Wait()
 			harness.Must(t, err)
