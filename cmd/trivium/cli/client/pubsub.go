@@ -533,6 +533,7 @@ func subCommand() *cobra.Command {
 				restartTimer()
 			}
 
+			collector.LimitCommand()
 			received := 0
 			err := pubsub.Subscribe(ctx, &server.Server, &from, func(m *pubsub.Message) error {
 				timer.Stop() // a slow reader of the output is not an idle broker

@@ -53,8 +53,12 @@ func findCommand(a *command.App) *cobra.Command {
 func find(a *command.App, c *command.Client, query *api.FindRequest, limit int) error {
 	query.Truncate = new(shownPayload(a))
 	isFromStart := query.Cursor == ""
-	rows, left, err := collectCopies(c, query, limit)
-	if err != nil && len(rows) == 0 {
+	list := copyList{}
+	if a.Format != "table" {
+		list.out = a.NewListPrinter(nil)
+	}
+	found, left, err := eachCopyPage(c, query, limit, list.add)
+	if err != nil && found == 0 {
 		return err
 	}
 
@@ -63,33 +67,65 @@ func find(a *command.App, c *command.Client, query *api.FindRequest, limit int) 
 		fmt.Fprintf(a.ErrOut, "Copies in %v may be missing, because %s.\n", placeText(s.Kind, s.Name), s.Reason)
 	}
 
-	copies := make([]foundCopy, len(rows))
-	for i, row := range rows {
-		copies[i].row = row
-		if err := json.Unmarshal(row, &copies[i]); err != nil {
+	if list.out != nil {
+		return errors.Join(err, list.print(), list.out.Close())
+	}
+
+	if left.denied > 0 {
+		a.Say("Queues and topics that you may not read were left out: %d.", left.denied)
+	}
+	if found == 0 && len(left.behindTransactions) > 0 {
+		_, err := fmt.Fprintln(a.Out, "No copy found before the open transactions. What is behind them is unknown.")
+		return err
+	}
+
+	isComplete := err == nil && left.denied == 0 && len(left.behindTransactions) == 0
+	isWhole := isComplete && isFromStart && query.Cursor == "" && query.Until == ""
+	return errors.Join(err, printCopies(a.Out, list.take(), isWhole))
+}
+
+// maxSortedBytes is how much JSON of copies with whole payloads is held to be sorted. A larger result is printed in parts.
+const maxSortedBytes = 32 << 20
+
+// copyList collects the copies that a search finds, to order them by their arrival.
+type copyList struct {
+	out    *command.ListPrinter // nil for a table, whose copies are all kept
+	copies []foundCopy
+	bytes  int // of their JSON
+}
+
+func (l *copyList) add(rows command.RawList) error {
+	for _, row := range rows {
+		found := foundCopy{row: row}
+		if err := json.Unmarshal(row, &found); err != nil {
 			return fmt.Errorf("decode a message: %w", err)
 		}
+		l.copies = append(l.copies, found)
+		l.bytes += len(row)
 	}
 
+	if l.out == nil || l.bytes < maxSortedBytes {
+		return nil
+	}
+	return l.print()
+}
+
+// take empties the list, and returns its copies in the order of their arrival.
+func (l *copyList) take() []foundCopy {
+	copies := l.copies
+	l.copies = nil
+	l.bytes = 0
 	slices.SortStableFunc(copies, compareArrival)
-	if a.Format == "table" {
-		if left.denied > 0 {
-			a.Say("Queues and topics that you may not read were left out: %d.", left.denied)
-		}
-		if len(copies) == 0 && len(left.behindTransactions) > 0 {
-			_, err := fmt.Fprintln(a.Out, "No copy found before the open transactions. What is behind them is unknown.")
-			return err
-		}
+	return copies
+}
 
-		isComplete := err == nil && left.denied == 0 && len(left.behindTransactions) == 0
-		isWhole := isComplete && isFromStart && query.Cursor == "" && query.Until == ""
-		return errors.Join(err, printCopies(a.Out, copies, isWhole))
+// print passes the copies that the list has to l.out.
+func (l *copyList) print() error {
+	var rows command.RawList
+	for _, found := range l.take() {
+		rows = append(rows, found.row)
 	}
-
-	for i := range copies {
-		rows[i] = copies[i].row
-	}
-	return errors.Join(err, a.Print(rows, nil))
+	return l.out.Add(rows)
 }
 
 // leftOut is what a search has passed over without failing.
@@ -98,26 +134,34 @@ type leftOut struct {
 	behindTransactions []api.SkippedPlace
 }
 
-// collectCopies requests pages of results until it has limit copies or the search ends. A limit of 0 means no limit. It
-// leaves the cursor for the next page in query.Cursor.
-func collectCopies(c *command.Client, query *api.FindRequest, limit int) (found command.RawList, left leftOut, err error) {
+// eachCopyPage passes pages of copies to use until it has had limit copies or the search ends, and returns their number.
+// A limit of 0 means no limit. It leaves the cursor for the next page in query.Cursor.
+func eachCopyPage(
+	c *command.Client,
+	query *api.FindRequest,
+	limit int,
+	use func(command.RawList) error,
+) (found int, left leftOut, err error) {
 	const steps = 1000 // progress units per queue or topic
 	var scanned, undecoded int64
 	defer func() { printUndecoded(undecoded) }()
 	p := apiclient.NewProgress("searching", func(done, total int64) string {
-		return fmt.Sprintf("%d of %d queues and topics, %d messages, %d found", done/steps, total/steps, scanned, len(found))
+		return fmt.Sprintf("%d of %d queues and topics, %d messages, %d found", done/steps, total/steps, scanned, found)
 	})
 	defer p.Finish()
 
 	var skipped []error
-	for limit == 0 || len(found) < limit {
-		query.Count = new(nextPageSize(limit, len(found)))
+	for limit == 0 || found < limit {
+		query.Count = new(nextPageSize(limit, found))
 		var page findPage
 		if err := getSearchPage(c, api.FindMessages.Call(*query), &page); err != nil {
 			return found, left, errors.Join(append(skipped, err)...)
 		}
 
-		found = append(found, page.Messages...)
+		if err := use(page.Messages); err != nil {
+			return found, left, err
+		}
+		found += len(page.Messages)
 		scanned += page.Scanned
 		left.denied += page.Denied
 		undecoded += page.Undecoded

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/apiclient"
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
+	"github.com/trivium-mq/trivium/cmd/trivium/collector"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/storage/wakeup"
@@ -163,6 +164,7 @@ func printCursor(cursor string) {
 
 // search prints up to limit matches, each page as it comes. If the search fails, it still prints the matches found so far.
 func search(a *command.App, c *command.Client, query *api.SearchRequest, limit int) error {
+	collector.LimitCommand()
 	query.Truncate = new(shownPayload(a))
 	out := a.NewListPrinter([]command.Column{
 		{"partition", "partition"}, {"offset", "offset"}, {"state", "state"}, {"routing-key", "routing_key"}, {"key", "key"},
