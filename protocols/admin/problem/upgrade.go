@@ -24,6 +24,7 @@ var waitingRules = map[version.Number][]string{
 		"a transactional Kafka producer can fail in a partition to which it has not written for a day",
 		"the retention time of a Kafka commit is ignored, and a max.poll.interval.ms above 24 hours is lowered at a failover",
 		"an MQTT publisher that restarts and reuses the packet ID of an unfinished QoS 2 publish loses its new message",
+		"a deletion with a discard limit can be refused while messages keep arriving, although they are within the limit",
 	},
 }
 

@@ -81,6 +81,7 @@ func TestFormatOfEntries(t *testing.T) {
 		if v >= version.V3 {
 			key := &kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Digest: 4}
 			samples["section QoS 2 with a digest"] = entry.AppendQoS2Section(nil, key)
+			samples["section first sequence"] = entry.AppendFirstSequenceSection(nil, kernel.FirstSequenceAny)
 		}
 		return samples
 	})
