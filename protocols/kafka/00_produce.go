@@ -139,7 +139,8 @@ func (call *produceCall) prepareBatch(
 	rp *kmsg.ProduceResponseTopicPartition,
 ) (int16, error) {
 	c := call.conn
-	if limit := c.srv.maxBatchBytes(config); len(qp.Records) > limit {
+	limit := c.srv.maxBatchBytes(config)
+	if len(qp.Records) > limit {
 		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)",
 			len(qp.Records), limit, kernel.MaxMessageBytes)
 	}
@@ -148,10 +149,14 @@ func (call *produceCall) prepareBatch(
 	if code != 0 {
 		return code, err
 	}
-	if len(batch) > batchBytesCeiling {
-		return kerr.MessageTooLarge.Code, fmt.Errorf("batch has %d bytes after recompression, the limit is %d",
-			len(batch), batchBytesCeiling)
+
+	// Only the bytes that were sent have reserved memory, so all batches of a request together may grow by one batch.
+	growth := max(len(batch)-len(qp.Records), 0)
+	if growth > 0 && max(len(batch), call.growth+growth) > limit {
+		return kerr.MessageTooLarge.Code, fmt.Errorf("recompression gives the batch %d bytes and adds %d to the request; "+
+			"the limit for each is %d (%s)", len(batch), call.growth+growth, limit, kernel.MaxMessageBytes)
 	}
+	call.growth += growth
 	qp.Records = batch
 
 	now := kernel.Millis()
@@ -275,6 +280,7 @@ type produceCall struct {
 	resp         *kmsg.ProduceResponse
 	acksZero     bool // acks=0
 	recordErrors int  // number of invalid records named in resp; used by the reader only
+	growth       int  // bytes that recompression has added to the batches; likewise
 	left         atomic.Int32
 	errors       atomic.Bool
 	// backpressure is set when a batch was refused for lack of disk space or memory.
