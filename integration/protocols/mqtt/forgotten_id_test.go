@@ -96,6 +96,26 @@ func TestSamePayloadOnAnotherTopicIsANewMessage(t *testing.T) {
 	})
 }
 
+func TestSamePayloadWithAnotherRetainFlagOrCorrelationDataIsANewMessage(t *testing.T) {
+	topic := name("requests")
+	subscriber := open(t, shared, v5(topic+"-reader"))
+	subscriber.mustSubscribe(topic, 1)
+	correlated := func(data string) []byte {
+		return packet(wire.V5, 2, 1, topic, "get", wire.AppendText(nil, wire.PropCorrelationData, data)...)
+	}
+	retained := correlated("b")
+	retained[0] |= 1
+
+	for _, publish := range [][]byte{correlated("a"), correlated("b"), retained} {
+		client := open(t, shared, v5(topic))
+		client.Send(publish)
+		client.wantAcks(wire.Pubrec, 1)
+	}
+
+	subscriber.WantMessages(true, "get", "get", "get")
+	wantRetained(t, shared, topic, "get")
+}
+
 // The node of the publisher crashes twice, so only the data groups know what the packet IDs held. The queues are in
 // different data groups, and the new messages of the last round go to only one of them.
 func TestRepeatsAndNewMessagesAreToldApartAfterAFailover(t *testing.T) {

@@ -57,7 +57,7 @@ type qos2 struct {
 type inboundID struct {
 	session    *Session
 	packetID   uint16
-	digest     uint64            // see digestOf; 0 if the ID was stored without one
+	digest     uint64            // see Digest; 0 if the ID was stored without one
 	state      inboundState      // guarded by qos2.mu
 	isResend   bool              // an earlier attempt may have stored some of the appends
 	matched    int               // the result of Publisher.Send, which a duplicate gets too
@@ -200,7 +200,7 @@ func (s *Session) addGroup(ctx context.Context, location kernel.Location) error 
 
 // PublishQoS2 publishes a record through p, and stores it exactly once. Until Release frees the packet ID, a
 // resend on any connection stores only the appends that earlier attempts have not stored. A publish with another
-// topic or payload is no resend: it waits for the release of the ID, and is then stored. The outcome goes to done
+// Digest is no resend: it waits for the release of the ID, and is then stored. The outcome goes to done
 // instead of the publisher's Completion. All calls must pass the same done.
 //
 // After CodeUnknown or CodeFenced a data group may hold the packet ID, so the client must reconnect and resend.
@@ -215,7 +215,7 @@ func (s *Session) PublishQoS2(
 	token uint64,
 ) (matched int, err error) {
 	q := &s.qos2
-	digest := digestOf(topic, opt.Delay, r.Value)
+	digest := Digest(topic, opt.Delay, r)
 	q.mu.Lock()
 	inbound, err := s.inboundFor(packetID, digest)
 	if errors.Is(err, errPacketIDInUse) {

@@ -10,7 +10,7 @@ import (
 // Digests are stored, so another result would turn the resends that follow an upgrade into duplicates.
 func TestDigestStaysTheSame(t *testing.T) {
 	const want uint64 = 0xbef8aeee5f4b6bb7
-	if got := digestOf("meter/7", time.Second, []byte("21.5")); got != want {
+	if got := Digest("meter/7", time.Second, &kernel.Record{Value: []byte("21.5")}); got != want {
 		t.Errorf("digest = %#x, want %#x", got, want)
 	}
 }

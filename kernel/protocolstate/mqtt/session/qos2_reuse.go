@@ -21,13 +21,22 @@ const reuseWait = 2 * time.Second
 // errPacketIDInUse refuses a publish for the moment. Its code makes the publisher try again.
 var errPacketIDInUse = kernel.NewError(kernel.CodeUnavailable, "the packet ID of an earlier message is not released yet")
 
-// digestOf returns the kernel.IdempotencyKey.Digest of a publish, which is never 0. The delay counts because it is a part
-// of the client's topic name. The properties do not, because a resend may have another expiry or topic alias.
+// Digest returns the kernel.IdempotencyKey.Digest of a publish, which is never 0. The delay counts because it is a part
+// of the client's topic name. The retain flag and the Correlation Data count because they can be all that tells two
+// messages apart. Other properties do not, because a resend may have another expiry or topic alias.
 //
 // Digests are stored, so the result must not change between releases.
-func digestOf(topic string, delay time.Duration, payload []byte) uint64 {
-	address := xxhash.Sum64String(topic) + uint64(delay)
-	return max(bits.RotateLeft64(address, 1)^xxhash.Sum64(payload), 1)
+func Digest(topic string, delay time.Duration, r *kernel.Record) uint64 {
+	envelope := xxhash.Sum64String(topic) + uint64(delay)
+	for _, h := range r.Headers {
+		switch h.Key {
+		case kernel.HeaderRetain:
+			envelope++
+		case kernel.HeaderCorrelationID:
+			envelope += bits.RotateLeft64(xxhash.Sum64(h.Value), 1)
+		}
+	}
+	return max(bits.RotateLeft64(envelope, 1)^xxhash.Sum64(r.Value), 1)
 }
 
 // holdsOther reports whether the packet ID belongs to a message with another digest. An ID whose digest is unknown
