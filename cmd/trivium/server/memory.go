@@ -32,7 +32,8 @@ func limitMemory(configured int64) int64 {
 }
 
 // availableMemory returns the smaller of the machine's memory and the process's cgroup
-// limits, or 0 if they are unknown.
+// limits, or 0 if they are unknown. memory.high, which is systemd's MemoryHigh=, counts as a limit, because the kernel
+// throttles a process above it.
 func availableMemory(root fs.FS) int64 {
 	least := int64(math.MaxInt64)
 	take := func(n int64) {
@@ -53,16 +54,18 @@ func availableMemory(root fs.FS) int64 {
 			continue
 		}
 
-		base, file := "sys/fs/cgroup", "memory.max"
+		base, files := "sys/fs/cgroup", []string{"memory.max", "memory.high"}
 		if f[1] == "memory" { // version 1
-			base, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+			base, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
 		} else if f[1] != "" {
 			continue
 		}
 
 		for dir := path.Clean("/" + f[2]); ; dir = path.Dir(dir) {
-			for line := range lines(root, path.Join(base, dir, file)) {
-				take(number(line))
+			for _, file := range files {
+				for line := range lines(root, path.Join(base, dir, file)) {
+					take(number(line))
+				}
 			}
 			if dir == "/" {
 				break

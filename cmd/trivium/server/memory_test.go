@@ -31,6 +31,12 @@ func TestAvailableMemory(t *testing.T) {
 			"sys/fs/cgroup/a/b/memory.max": "max\n",
 			"sys/fs/cgroup/a/memory.max":   "2147483648\n",
 		}, 2 << 30},
+		{"cgroup v2, MemoryHigh below MemoryMax", map[string]string{
+			"proc/meminfo":                meminfo,
+			"proc/self/cgroup":            "0::/a\n",
+			"sys/fs/cgroup/a/memory.max":  "2147483648\n",
+			"sys/fs/cgroup/a/memory.high": "268435456\n",
+		}, 256 << 20},
 		{"cgroup v1", map[string]string{
 			"proc/meminfo":     meminfo,
 			"proc/self/cgroup": "9:cpu:/a\n8:memory:/docker/x\n",
