@@ -63,6 +63,7 @@ func (sub *subscriber) Spill(m *kernel.TransientMessage, _ uint64, stop <-chan s
 		if sp == nil {
 			backlog, err := service.Open(len(m.Record.Value))
 			if err != nil {
+				s.spillFailure.Store(&err)
 				return false
 			}
 			sp, isNew = newSpilled(backlog), true
@@ -76,7 +77,11 @@ func (sub *subscriber) Spill(m *kernel.TransientMessage, _ uint64, stop <-chan s
 		}
 		if s.spill == sp {
 			defer s.unlock()
-			return waitErr == nil && s.appendSpilled(sub, m)
+			if waitErr != nil {
+				s.spillFailure.Store(new(waitErr))
+				return false
+			}
+			return s.appendSpilled(sub, m)
 		}
 		s.mu.Unlock()
 
@@ -116,10 +121,12 @@ func (s *sender) appendSpilled(sub *subscriber, lm *kernel.TransientMessage) boo
 	}
 
 	encodedKey, _ := binary.Append(nil, binary.LittleEndian, &key) // it has a fixed size
-	if sp.backlog.Append(encodedKey, packet) != nil {
+	if err := sp.backlog.Append(encodedKey, packet); err != nil {
+		s.spillFailure.Store(new(err))
 		s.awaitSpace()
 		return false
 	}
+	s.spillFailure.Store(nil)
 
 	if key.Subscriber > sp.lastNumber {
 		sp.lastNumber = key.Subscriber

@@ -1,7 +1,10 @@
 package spill
 
 import (
+	"fmt"
 	"sync/atomic"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
@@ -62,8 +65,11 @@ func (b *Backlog) Wait(stop <-chan struct{}) error {
 // the disk, the backlog is unchanged.
 func (b *Backlog) Append(key, value []byte) error {
 	s, size := b.service, storedSize(key, value)
-	if b.bytes.Load()+size > s.cfg.BacklogBytes || !s.reserve(size) {
-		return ErrFull
+	if b.bytes.Load()+size > s.cfg.BacklogBytes {
+		return fmt.Errorf("%w: mqtt.max_backlog_bytes is %s", ErrFull, humanize.IBytes(uint64(s.cfg.BacklogBytes)))
+	}
+	if err := s.reserve(size); err != nil {
+		return err
 	}
 
 	b.bytes.Add(size)

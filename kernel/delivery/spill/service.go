@@ -10,9 +10,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"path"
 	"sync"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
@@ -30,8 +33,11 @@ const (
 	diskCheckInterval = 100 * time.Millisecond
 )
 
-// ErrFull means that a message would exceed a limit of Config, or that the disk is short of space.
-var ErrFull = errors.New("spill: no room")
+// ErrFull means that a message would exceed a limit of Config, or that the disk is short of space. The errors that wrap it
+// name the limit.
+var ErrFull = errors.New("no room on disk")
+
+var errLowDisk = fmt.Errorf("%w: the node is short of disk space", ErrFull)
 
 // Config configures a Service.
 type Config struct {
@@ -79,8 +85,8 @@ func (s *Service) Close() {
 // fit.
 func (s *Service) Open(size int) (*Backlog, error) {
 	s.measureDisk()
-	if !s.reserve(int64(size)) {
-		return nil, ErrFull
+	if err := s.reserve(int64(size)); err != nil {
+		return nil, err
 	}
 	s.release(int64(size))
 
@@ -170,17 +176,21 @@ func (s *Service) measureDisk() {
 	}
 }
 
-// reserve takes n bytes of the total and of the disk, and reports whether both have them.
-func (s *Service) reserve(n int64) bool {
+// reserve takes n bytes of the total and of the disk, or returns an error that wraps ErrFull.
+func (s *Service) reserve(n int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.used+n > s.cfg.TotalBytes || n > s.diskRoom {
-		return false
+	switch {
+	case s.used+n > s.cfg.TotalBytes:
+		return fmt.Errorf("%w: the slow subscribers of a node may have %s together",
+			ErrFull, humanize.IBytes(uint64(s.cfg.TotalBytes)))
+	case n > s.diskRoom:
+		return errLowDisk
 	}
 	s.used += n
 	s.diskRoom -= n
-	return true
+	return nil
 }
 
 // release returns n bytes to the total. The disk has them again once measureDisk finds them free.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/support/wait"
@@ -69,6 +70,11 @@ func TestBacklogsShareTheTotalAndFreeTheirFiles(t *testing.T) {
 	}
 	if _, err := s.Open(recordBytes); !errors.Is(err, ErrFull) {
 		t.Errorf("a third backlog: got %v, want ErrFull", err)
+	}
+	for b, limit := range map[*Backlog]string{first: "mqtt.max_backlog_bytes", second: "subscribers of a node"} {
+		if err := b.Append(nil, make([]byte, recordBytes)); !strings.Contains(fmt.Sprint(err), limit) {
+			t.Errorf("got %v, want an error that names %q", err, limit)
+		}
 	}
 	wait.Above(t, "files", 0, func() int { return countFiles(s) })
 
