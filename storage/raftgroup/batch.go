@@ -37,10 +37,18 @@ func splitAppend(req *raft.AppendEntriesRequest) iter.Seq[*raft.AppendEntriesReq
 func countFitting(entries []*raft.Log) int {
 	size := 0
 	for i, e := range entries {
-		size += len(e.Data)
+		size += appendSize(e)
 		if i > 0 && size > maxAppendBytes {
 			return i
 		}
 	}
 	return len(entries)
+}
+
+// appendSize returns what an entry counts for in an append. A placeholder counts as more than a whole append.
+func appendSize(e *raft.Log) int {
+	if isPlaceholder(e) {
+		return maxAppendBytes + 1
+	}
+	return len(e.Data)
 }

@@ -32,6 +32,10 @@ func (e readError) Unwrap() error { return e.error }
 
 // GetLog implements raft.LogStore.
 func (s retryingStore) GetLog(index uint64, l *raft.Log) error {
+	if s.setPlaceholder(index, l) {
+		return nil
+	}
+
 	err := s.store.GetLog(index, l)
 	if err == nil || errors.Is(err, raft.ErrLogNotFound) {
 		return err

@@ -26,7 +26,8 @@ type Group struct {
 	locs  []loc // locations of entries first..next-1
 	bytes uint64
 	cache []raft.Log // the newest entries, up to next-1
-	held  int64      // bytes in cache
+	large largeEntries
+	held  int64 // bytes in cache
 
 	kv       map[string][]byte
 	voteTerm []byte // buffered until the candidate is set; see Set
@@ -84,7 +85,14 @@ func (g *Group) LastIndex() (uint64, error) {
 
 // GetLog reads an entry, from memory if it is recent. For an absent entry it returns
 // raft.ErrLogNotFound unwrapped. A corrupt entry fails the log.
-func (g *Group) GetLog(index uint64, l *raft.Log) error { return g.getLog(index, l, new([]byte)) }
+func (g *Group) GetLog(index uint64, l *raft.Log) error {
+	var buffer []byte
+	err := g.getLog(index, l, &buffer)
+	if err == nil && buffer != nil && isLarge(l) {
+		g.shareLarge(l)
+	}
+	return err
+}
 
 // getLog implements GetLog. A read from the disk uses *scratch, which grows as needed.
 func (g *Group) getLog(index uint64, l *raft.Log, scratch *[]byte) error {
@@ -99,6 +107,10 @@ func (g *Group) getLog(index uint64, l *raft.Log, scratch *[]byte) error {
 		return nil
 	}
 	at := g.locs[index-g.first]
+	if at.size > largeEntrySize && g.large.get(index, at.term, l) {
+		g.mu.RUnlock()
+		return nil
+	}
 	at.file.refs.Add(1)
 	g.mu.RUnlock()
 
@@ -297,6 +309,9 @@ func (g *Group) publish(r *request, locs []loc) int {
 		}
 		for i, l := range r.logs {
 			g.addLoc(locs[i])
+			if isLarge(l) {
+				g.large.add(l)
+			}
 			g.cache = append(g.cache, *l)
 			g.held += int64(len(l.Data)+len(l.Extensions)) + cacheOverhead
 		}
@@ -377,6 +392,7 @@ func (g *Group) truncate(index uint64) {
 }
 
 func (g *Group) drop() {
+	g.large = nil
 	if g.first < g.next {
 		g.cut(g.next)
 	}
@@ -393,6 +409,16 @@ func (g *Group) drop() {
 // trimCache enforces TailCacheBytes but always keeps the newest entry.
 func (g *Group) trimCache() {
 	for g.held > g.w.opts.TailCacheBytes && len(g.cache) > 1 {
+		g.dropOldest()
+	}
+}
+
+// Applied says that the state machine has the entries up to index. If the newest entry is among them, the cache no longer
+// keeps it beyond TailCacheBytes, so an idle group holds no large entry.
+func (g *Group) Applied(index uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.cache) == 1 && g.held > g.w.opts.TailCacheBytes && g.cache[0].Index <= index {
 		g.dropOldest()
 	}
 }
