@@ -1,6 +1,7 @@
 package datagroup
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -144,6 +145,10 @@ func (g *group) Congested() bool {
 
 // checkBusy returns kernel.ErrBusy if the queue is too long for a publisher that has waited.
 func (g *group) checkBusy() error {
+	if g.exceedsNodeLimit() {
+		return kernel.ErrBusy
+	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -155,6 +160,31 @@ func (g *group) checkBusy() error {
 		return kernel.ErrBusy
 	}
 	return nil
+}
+
+// exceedsNodeLimit reports whether the group's queue is full, and all queues together have reached Config.QueueBytes. A
+// group whose leader keeps up is therefore not delayed by the queue of another.
+func (g *group) exceedsNodeLimit() bool {
+	c := g.client
+	return c.cfg.QueueBytes > 0 && g.queuedBytes() >= queueBytes && c.QueuedBytes() >= c.cfg.QueueBytes
+}
+
+func (g *group) queuedBytes() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.queue.bytes
+}
+
+// QueuedBytes returns the size of the appends that wait for an outcome from the leaders of all groups.
+func (c *Client) QueuedBytes() (n int64) {
+	c.mu.RLock()
+	groups := slices.Collect(maps.Values(c.groups))
+	c.mu.RUnlock()
+
+	for _, g := range groups {
+		n += int64(g.queuedBytes())
+	}
+	return n
 }
 
 // draining reports whether the queue only has to become empty before the local leader is called directly
@@ -194,6 +224,22 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	g.calls.RUnlock()
 
+	large, err := g.beginLarge(a, done)
+	if err != nil {
+		return err
+	}
+	if large == nil {
+		return g.queueCopy(a, done, token)
+	}
+
+	if err = g.queueCopy(a, large, token); err != nil {
+		large.end()
+	}
+	return err
+}
+
+// queueCopy adds an append to the queue. The errors are those of enqueue, and CodeTooLarge.
+func (g *group) queueCopy(a *Append, done kernel.Completion, token uint64) error {
 	// The append may have to be sent again after the caller has reused its buffers, so the queue keeps a copy.
 	e := &entry{
 		targets:  a.Targets,

@@ -43,6 +43,9 @@ type Config struct {
 	// RecoveryEpoch returns the recovery epoch of a data group that this node leads; see raftgroup.Epoch. An offset
 	// may name different records in different epochs. It may be nil.
 	RecoveryEpoch func(group uint32) uint32
+	// QueueBytes is the size of the append queues of all groups together from which a full queue takes no more. 0 means
+	// no such limit.
+	QueueBytes int64
 }
 
 // Client is a node's access to all data groups. It is safe for concurrent use.
@@ -57,6 +60,8 @@ type Client struct {
 	leaderWait time.Duration
 	// confirmWait is how long acks collect before the leader is asked whether they are committed.
 	confirmWait time.Duration
+
+	largeBytes atomic.Int64 // see largeAppend
 
 	consumers topicConsumers
 	followed  atomic.Pointer[catalog.State] // the latest state that followTopics has handled

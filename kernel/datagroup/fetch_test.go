@@ -51,8 +51,8 @@ func TestFetchBehindTheLastRecordOfABatchBeginsWithTheNextBatch(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			read := &LogRead{MaxBytes: 1, Committed: true}
-			reader := logReader{r: read}
-			reader.readPart(&LogPart{Offset: c.offset, MaxBytes: 1}, compactedLog{stable: c.stable})
+			reader := logReader{r: read, granted: read.MaxBytes}
+			reader.readPart(t.Context(), &LogPart{Offset: c.offset, MaxBytes: 1}, compactedLog{stable: c.stable})
 
 			var records record.Iter
 			if err := records.Reset(read.Data, nil); err != nil {
@@ -97,6 +97,10 @@ func (l sparseLog) Read(offset int64, _ int, dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
+func (l sparseLog) ReadWithin(offset int64, maxBytes int, dst []byte) ([]byte, error) {
+	return l.Read(offset, maxBytes, dst)
+}
+
 func TestFetchReturnsAnEmptyBatchOnlyAtTheEndOfTheLog(t *testing.T) {
 	for layout, want := range map[string][]int64{
 		"...r":     {3},
@@ -105,9 +109,9 @@ func TestFetchReturnsAnEmptyBatchOnlyAtTheEndOfTheLog(t *testing.T) {
 	} {
 		for perRead := 1; perRead <= len(layout); perRead++ {
 			read := &LogRead{MaxBytes: 1 << 20}
-			reader := logReader{r: read}
+			reader := logReader{r: read, granted: read.MaxBytes}
 			part := &LogPart{MaxBytes: read.MaxBytes}
-			for reader.readPart(part, sparseLog{layout: layout, perRead: perRead}) {
+			for reader.readPart(t.Context(), part, sparseLog{layout: layout, perRead: perRead}) {
 			}
 
 			var got []int64

@@ -112,6 +112,9 @@ type Append struct {
 	// FailFast makes the append fail with CodePressure if it was queued and its leader stays short
 	// of disk space or memory. Otherwise it waits until the shortage ends.
 	FailFast bool
+	// CanWait says that the caller repeats the append after kernel.ErrBusy. A large one then waits for the node's other large
+	// appends. Only the groups of a Client use it.
+	CanWait bool
 	// Sequence may be nil. Only the groups of a Client use it.
 	Sequence *Sequence
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/admin/problem"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -53,6 +54,9 @@ type Server struct {
 func NewServer(cfg request.Config) *Server {
 	if cfg.Gatherer == nil {
 		cfg.Gatherer = prometheus.NewRegistry()
+	}
+	if cfg.Input == nil {
+		cfg.Input = account.NewInput(account.DefaultInput)
 	}
 	s := &Server{backend: request.NewBackend(cfg)}
 	s.fullMetrics, s.publicMetrics = metricsHandlers(cfg.Gatherer)

@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/amqptest"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
@@ -244,7 +245,7 @@ func TestHostile(t *testing.T) {
 
 // Incomplete bodies share one limit across the channels of a connection.
 func TestIncompleteBodies(t *testing.T) {
-	_, addr := startServer(t, Config{InTotal: 32 << 20})
+	_, addr := startServer(t, Config{Input: account.NewInput(32 << 20)})
 	r := rawOpen(t, addr, 0)
 	piece := make([]byte, 100_000)
 	go func() {

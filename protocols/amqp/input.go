@@ -18,13 +18,13 @@ func (c *conn) limitInput() {
 	c.gate.GateConfig = flow.GateConfig{
 		Input:           c.in,
 		Alarms:          c.client.alarms.Alarms,
-		Budget:          c.srv.in.Large(c.account),
+		Memory:          c.srv.in.Charge(c.account),
 		Limit:           cfg.BlockedBuffer,
 		HoldsDeliveries: c.holdsDeliveries,
 		Flush:           c.flush,
 		IgnoreFailures:  c.client.IgnoreFailures,
 	}
-	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(cfg.InTotal, 2*cfg.MaxMessage)}
+	c.bodies = flow.NewBodies(&c.gate, c.srv.in, cfg.MaxMessage)
 }
 
 // inputException converts the limit errors of flow.Gate and flow.Bodies to exceptions. It returns other errors

@@ -182,7 +182,7 @@ func wantStored(t *testing.T, q *fakeQueue, messages int) {
 func TestLargePublishesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 8, 1_500_000, 1 << 20
-		s, q := newQueueServer(Config{InTotal: limit})
+		s, q := newQueueServer(Config{Input: account.NewInput(limit)})
 
 		var all sync.WaitGroup
 		for range clients {
@@ -198,7 +198,7 @@ func TestLargePublishesWaitForMemory(t *testing.T) {
 						t.Errorf("writing frame %d: %v", i, err)
 						return
 					}
-					if used := s.in.Large(nil).Used(); used > limit+2*size {
+					if used := s.in.Used(); used > limit+2*size {
 						t.Errorf("got %d bytes of input, want at most the limit and one client's messages", used)
 					}
 				}
@@ -208,7 +208,7 @@ func TestLargePublishesWaitForMemory(t *testing.T) {
 		all.Wait()
 		time.Sleep(time.Minute)
 		wantStored(t, q, 2*clients)
-		if used := s.in.Large(nil).Used(); used != 0 {
+		if used := s.in.Used(); used != 0 {
 			t.Errorf("got %d bytes of input at the end, want 0", used)
 		}
 	})

@@ -35,7 +35,6 @@ const (
 	DefaultMaxMessage       = 16 << 20
 	DefaultFailureDelay     = 3 * time.Second
 	DefaultOutTotal         = 256 << 20
-	DefaultInTotal          = 512 << 20
 	DefaultBlockedBuffer    = 4 << 20
 
 	preAuthFrameMax  = 32 << 10  // frame size limit before authentication; fits the largest token
@@ -62,15 +61,16 @@ type Config struct {
 	// connection may buffer 64 KiB, larger messages go only to fast readers, one at a
 	// time, and account.Watch may close a client that does not read.
 	OutTotal int
-	// InTotal limits the incomplete message bodies of a tenant's connections, in bytes. Above it,
-	// a publisher is not read until there is room.
-	InTotal int
+	// NodeOutput limits the unwritten output of all tenants. It may be nil.
+	NodeOutput *account.NodeLimit
+	// Input is the node's memory for incomplete message bodies. Without room in it, a publisher is not read.
+	Input *account.Input
 	// BlockedBuffer limits the publishes held per connection during an alarm or for a rate quota, in bytes.
-	// They count against InTotal. A single message may exceed it.
+	// They count against Input. A single message may exceed it.
 	BlockedBuffer int
 
 	// Version10 creates the server for clients that ask for AMQP 1.0. It is called with this Config, with the defaults
-	// filled in, and with the budgets of OutTotal and InTotal. If Version10 is nil, AMQP 1.0 clients are refused.
+	// filled in, and with the budget of OutTotal and Input. If Version10 is nil, AMQP 1.0 clients are refused.
 	Version10 func(cfg *Config, out *account.Pool, in *account.Input) Version10
 }
 
@@ -91,8 +91,10 @@ func (c *Config) setDefaults() {
 	set(&c.MaxMessage, DefaultMaxMessage)
 	set(&c.FailureDelay, DefaultFailureDelay)
 	set(&c.OutTotal, DefaultOutTotal)
-	set(&c.InTotal, DefaultInTotal)
 	set(&c.BlockedBuffer, DefaultBlockedBuffer)
+	if c.Input == nil {
+		c.Input = account.NewInput(account.DefaultInput)
+	}
 }
 
 func set[T int | time.Duration](v *T, def T) {
@@ -109,7 +111,7 @@ type Server struct {
 	refusals zerolog.Logger // log, limited to refusalLogLines per minute
 	running  listener.Group
 	out      *account.Pool  // budget of Config.OutTotal
-	in       *account.Input // budget of Config.InTotal
+	in       *account.Input // Config.Input
 	v10      Version10      // may be nil
 
 	mu       sync.Mutex
@@ -128,8 +130,8 @@ func newServer(cfg Config, b backend) *Server {
 		log:      cfg.Logger,
 		conns:    make(map[*conn]struct{}),
 		refusals: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: refusalLogLines, Period: time.Minute}),
-		out:      &account.Pool{Limit: cfg.OutTotal},
-		in:       account.NewInput(cfg.InTotal),
+		out:      &account.Pool{Limit: cfg.OutTotal, Node: cfg.NodeOutput},
+		in:       cfg.Input,
 	}
 	if cfg.Version10 != nil {
 		s.v10 = cfg.Version10(&s.cfg, s.out, s.in)
@@ -137,7 +139,7 @@ func newServer(cfg Config, b backend) *Server {
 	return s
 }
 
-// Budgets returns the budgets of Config.OutTotal and Config.InTotal, so that another protocol can share them.
+// Budgets returns the budget of Config.OutTotal and Config.Input, so that another protocol can share them.
 func (s *Server) Budgets() (*account.Pool, *account.Input) { return s.out, s.in }
 
 // Serve accepts connections from l and closes l on return. It returns nil after

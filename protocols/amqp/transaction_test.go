@@ -38,9 +38,9 @@ func TestCommitDuringAlarm(t *testing.T) {
 			}
 
 			synctest.Wait()
-			if len(q.batches) != stored || s.in.Large(nil).Used() != 0 {
+			if len(q.batches) != stored || s.in.Used() != 0 {
 				t.Errorf("close=%v: %d messages stored and %d bytes held, want %d and 0",
-					closes, len(q.batches), s.in.Large(nil).Used(), stored)
+					closes, len(q.batches), s.in.Used(), stored)
 			}
 		})
 	}

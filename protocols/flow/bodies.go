@@ -3,11 +3,16 @@ package flow
 import (
 	"errors"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // alarmPatience is how long Bodies.Grow waits for memory during an alarm that the client's acks could clear. The acks
 // cannot be read during that wait, so Grow then gives up with ErrAcksBlocked.
 const alarmPatience = 10 * time.Second
+
+// maxIncomplete is the highest Bodies.Limit, in bytes.
+const maxIncomplete = 512 << 20
 
 // ErrIncompleteLimit means that a connection's incomplete messages exceed Bodies.Limit. Waiting cannot free
 // memory that only the same client can release.
@@ -33,6 +38,11 @@ type Bodies struct {
 	Gate  *Gate
 	Limit int // announced bytes
 	total Body
+}
+
+// NewBodies returns the Bodies of a connection whose messages have at most maxMessage bytes.
+func NewBodies(gate *Gate, in *account.Input, maxMessage int) Bodies {
+	return Bodies{Gate: gate, Limit: max(min(in.Size(), maxIncomplete), 2*maxMessage)}
 }
 
 // Grow waits until b may use allocated bytes for a message of announced bytes. The connection is not read meanwhile,

@@ -31,7 +31,7 @@ type Config struct {
 
 	// BlockedBuffer is the setting amqp.blocked_buffer, in bytes; see GateConfig.Limit.
 	BlockedBuffer int
-	// Output and Input are the tenants' memory budgets. Protocols share them, so that a tenant gains no memory by using
+	// Output and Input are the memory budgets. Protocols share them, so that a tenant gains no memory by using
 	// several.
 	Output *account.Pool
 	Input  *account.Input

@@ -45,9 +45,9 @@ type Publish interface {
 type GateConfig struct {
 	Input  *Input
 	Alarms func() *alarm.Snapshot
-	// Budget is charged for the held publishes, and Limit is how many bytes of publishes one connection may hold. A
+	// Memory is the connection's charge for the held publishes, and Limit is how many bytes of publishes it may hold. A
 	// single message may exceed Limit.
-	Budget *account.Buffer
+	Memory *account.Charge
 	Limit  int
 	// HoldsDeliveries reports whether the client has consumers or unsettled deliveries.
 	HoldsDeliveries func() bool
@@ -91,29 +91,44 @@ func (g *Gate) AlarmsChanged() {
 	}
 }
 
-// Hold keeps p until it can be published, and waits while too much is held.
-func (g *Gate) Hold(p Publish) error { return g.hold(p, g.Limit) }
+// Hold keeps p until it can be published, and waits while too much is held. free releases the memory in which p was
+// received. It is called once p is charged, before any wait, and may be nil.
+func (g *Gate) Hold(p Publish, free func()) error { return g.hold(p, free, g.Limit) }
 
 // HoldAllowed holds a publish that the protocol's flow control has allowed the client to send. Unlike Hold, it applies
-// only Budget and not Limit, because the client is about to stop by itself.
-func (g *Gate) HoldAllowed(p Publish) error { return g.hold(p, math.MaxInt) }
+// only the node's budget and not Limit, because the client is about to stop by itself.
+func (g *Gate) HoldAllowed(p Publish, free func()) error { return g.hold(p, free, math.MaxInt) }
+
+// TenantLimit returns how many bytes of small publishes the connections of the tenant may hold together at present.
+func (g *Gate) TenantLimit() int {
+	_, limit := g.Memory.Usage(0)
+	return limit
+}
+
+// hadRoomFor reports whether the tenant was within its limit before a publish of size bytes was charged. A client that
+// is over its rate leaves half of that limit to other clients. During an alarm all clients are blocked, so the whole
+// limit is available.
+func (g *Gate) hadRoomFor(size int) bool {
+	used, limit := g.Memory.Usage(size)
+	if !g.Alarms().Any() {
+		limit /= 2
+	}
+	return used-size <= limit
+}
 
 // hold queues p, and waits until at most keep bytes are held. If the budget is exhausted, it waits until nothing is
 // held.
-func (g *Gate) hold(p Publish, keep int) error {
+func (g *Gate) hold(p Publish, free func(), keep int) error {
 	size := p.Size() + HeldOverhead
 	if len(g.held) == 0 {
 		keep = max(keep, size)
 	}
 
-	// A client that is over its rate leaves half of the budget to other clients. During an alarm all clients are
-	// blocked, so the whole budget is available.
-	forOthers := g.Budget.Limit() / 2
-	if g.Alarms().Any() {
-		forOthers = 0
+	g.Memory.Add(size) // p is in memory already
+	if free != nil {
+		free()
 	}
-	if !g.Budget.Reserve(size, -forOthers) {
-		g.Budget.Add(size) // p is in memory already
+	if !g.hadRoomFor(size) {
 		keep = 0
 	}
 
@@ -192,7 +207,7 @@ func (g *Gate) Retry() error {
 		g.held[0] = nil
 		g.held = g.held[1:]
 		g.bytes -= p.Size() + HeldOverhead
-		g.Budget.Add(-p.Size() - HeldOverhead)
+		g.Memory.Remove(p.Size() + HeldOverhead)
 		if err != nil {
 			return err
 		}
@@ -221,9 +236,7 @@ func (g *Gate) Discard() int {
 	}
 
 	n := len(g.held)
-	if n > 0 {
-		g.Budget.Add(-g.bytes)
-	}
+	g.Memory.Set(0)
 	g.held, g.bytes = nil, 0
 	g.outage.unconfirmed.Store(0)
 	g.holding.Store(false)

@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
 // ShareFetch, versions 1-2 (KIP-932).
@@ -36,9 +35,11 @@ func (c *conn) handleShareFetch(req *kmsg.ShareFetchRequest, r *reply) {
 	clientID := c.clientID
 	r.later(func(ctx context.Context, w *writer) error {
 		f := &shareFetch{req: req, resp: req.ResponseKind().(*kmsg.ShareFetchResponse)}
+		f.memory.init(c.claim)
 		defer f.release()
 		e := f.run(ctx, c, clientID)
 		f.resp.ErrorCode, f.resp.ErrorMessage = e.code, e.text
+		w.records = c.claim.Own
 		if err := w.respond(ctx, &reply{correlation: r.correlation, resp: f.resp}); err != nil {
 			return err
 		}
@@ -52,6 +53,7 @@ type shareFetch struct {
 	resp    *kmsg.ShareFetchResponse
 	session *shareSession
 	topics  []*topicFetch
+	memory  shareMemory
 	failed  bool // a partition has an error, which is reported without waiting
 
 	// Indexes into resp.
@@ -89,6 +91,7 @@ func (f *shareFetch) run(ctx context.Context, c *conn, clientID string) shareErr
 		if !req.IsRenewAck {
 			f.prepare()
 			f.acquire(ctx)
+			c.claim.StepAside()
 			f.addRecords()
 		}
 	}
@@ -199,10 +202,7 @@ func (f *shareFetch) prepare() {
 		}
 
 		if e.code == 0 {
-			f.topics = append(f.topics, &topicFetch{
-				shareTopic:  t,
-				reservation: datagroup.FetchReservation{Of: s.conn.srv.fetches},
-			})
+			f.topics = append(f.topics, &topicFetch{shareTopic: t, memory: &f.memory})
 		}
 	}
 }
@@ -246,6 +246,8 @@ func (f *shareFetch) acquire(ctx context.Context) {
 			f.topUp(ctx, round, records, bytes)
 			return
 		}
+
+		f.memory.await(ctx)
 		if ctx.Err() != nil && tried >= len(f.topics) {
 			return
 		}
@@ -264,7 +266,7 @@ func (f *shareFetch) topUp(ctx context.Context, round []*topicFetch, records, by
 }
 
 // fetchRound fetches up to the given limits from each topic at the same time, until the
-// first of them is done or the timeout expires.
+// first of them is done or lacks memory, or the timeout expires.
 func (f *shareFetch) fetchRound(ctx context.Context, topics []*topicFetch, records, bytes int, timeout time.Duration) {
 	config, done := f.session.config, make(chan struct{}, len(topics))
 	for _, t := range topics {
@@ -289,6 +291,7 @@ func (f *shareFetch) fetchRound(ctx context.Context, topics []*topicFetch, recor
 	select {
 	case <-done:
 		pending--
+	case <-f.memory.refused:
 	case <-timer.C:
 	case <-ctx.Done():
 	}
@@ -321,8 +324,8 @@ func (f *shareFetch) addRecords() {
 
 // release frees the buffers after the response is written.
 func (f *shareFetch) release() {
+	f.memory.claim.Release()
 	for _, t := range f.topics {
-		t.reservation.Set(0)
 		for _, p := range t.acquired {
 			if t.bytes <= maxRetainedBuffer {
 				p.batches.Reset()
@@ -337,7 +340,7 @@ func (f *shareFetch) release() {
 // StartFetch until Done.
 type topicFetch struct {
 	*shareTopic
-	reservation    datagroup.FetchReservation // share of the node's fetch memory
+	memory         *shareMemory
 	maxBytes       int
 	records, bytes int
 	acquired       []*acquiredRecords
@@ -353,22 +356,13 @@ type acquiredRecords struct {
 
 var acquiredPool = sync.Pool{New: func() any { return new(acquiredRecords) }}
 
-// take implements kernel.Fetch.Take. It stops at the size limit, and at a record that
-// would break the ascending order of its partition.
+// take implements kernel.Fetch.Take. It stops at the size limit, at a record that the node has no memory for, and at a
+// record that would break the ascending order of its partition.
 func (t *topicFetch) take(batch []kernel.Delivery) (n int) {
-	size := t.bytes
-	for i := range batch {
-		size += batch[i].Record.Size
-	}
-
-	limit := t.reservation.Set(max(0, min(size, t.maxBytes)))
+	batch = batch[:t.memory.reserve(batch, t.maxBytes-t.bytes, t.records == 0)]
 	var p *acquiredRecords
 	for ; n < len(batch); n++ {
 		d := &batch[n]
-		if t.records > 0 && t.bytes+d.Record.Size > limit {
-			break
-		}
-
 		if p == nil || p.index != d.Partition {
 			p = t.partition(d.Partition)
 		}

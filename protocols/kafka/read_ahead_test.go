@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/integration/support/wait"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -34,20 +34,22 @@ func TestReadingAheadChangesNoResponseAndFreesItsMemory(t *testing.T) {
 		}
 	}
 
-	wait.For(t, "all fetch memory is free", func() bool { return s.fetches.TryAcquire(s.cfg.FetchMemory) })
+	wait.For(t, "all fetch memory is free", func() bool { return s.fetches.Used() == 0 })
 }
 
 func TestReadingAheadTakesOnlySpareMemory(t *testing.T) {
-	s := &Server{fetches: semaphore.NewWeighted(400)}
-	s.cfg.FetchMemory = 400
-	first, second := readAheadMemory{srv: s}, readAheadMemory{srv: s}
+	const memory = 4 << 20
+	s := &Server{fetches: datagroup.NewFetchMemory(memory)}
+	s.cfg.FetchMemory = memory
+	first, second := newReadAheadMemory(s, nil), newReadAheadMemory(s, nil)
 
-	if !first.resize(100) || second.resize(1) {
-		t.Errorf("got %d bytes read ahead, want exactly a quarter of 400", s.readAheadBytes.Load())
+	if !first.resize(memory/4) || second.resize(1) {
+		t.Errorf("got %d bytes read ahead, want exactly a quarter of %d", s.readAheadBytes.Load(), memory)
 	}
 
 	first.resize(0)
-	if !s.fetches.TryAcquire(400) || second.resize(1) {
+	s.fetches.Charge(nil).Add(memory)
+	if second.resize(memory/8) || s.fetches.Used() != memory {
 		t.Errorf("got %d bytes read ahead while responses take all memory, want 0", s.readAheadBytes.Load())
 	}
 }

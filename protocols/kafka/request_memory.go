@@ -62,7 +62,7 @@ func (m *requestMemory) close() { m.readAhead.Add(-m.retained) }
 func (m *requestMemory) allocate(size, n int) error {
 	c := m.conn
 	if m.reservation == nil {
-		m.reservation = c.srv.requests.Reserve(c.srv.cfg.Groups.Accounts.Of(c.client.Identity().Tenant), m)
+		m.reservation = c.srv.requests.ReserveRequest(c.srv.cfg.Groups.Accounts.Of(c.client.Identity().Tenant), m)
 	}
 
 	for !m.reservation.Allocate(size, n) {

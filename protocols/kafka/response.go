@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // reply is one position in a connection's response order. Its handler completes it
@@ -130,6 +132,8 @@ type writer struct {
 	out     []byte
 	traced  *conn
 	request header // of the current reply, without the client ID
+	// records pays for the response of a fetch while that is written, and is otherwise nil.
+	records *account.Charge
 	// responded is called after each reply.
 	responded func(*reply)
 }
@@ -202,7 +206,9 @@ func (w *writer) respond(ctx context.Context, r *reply) error {
 		if err := w.flush(); err != nil {
 			return err
 		}
-		return r.late(ctx, w)
+		err := r.late(ctx, w)
+		w.records = nil
+		return err
 	case len(r.raw) > flushAt:
 		return w.writeFrame(r.raw)
 	case r.raw != nil:
@@ -309,7 +315,7 @@ func (w *writer) send(bufs net.Buffers, uncharged int) error {
 	w.traced.memory.writing.Store(true)
 	defer w.traced.memory.writing.Store(false)
 
-	if err := w.traced.responses.write(bufs, uncharged); err != nil {
+	if err := w.traced.responses.write(bufs, uncharged, w.records); err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}
 	return nil

@@ -157,14 +157,15 @@ func (m *responseMemory) awaitRoom(mayExceed func() bool) error {
 // holdsLarge reports whether the connection has a reply in the tenant's buffer.
 func (m *responseMemory) holdsLarge() bool { return m.inBuffer.Load() > 0 }
 
-// write sends bufs and watches the client's progress. Meanwhile it charges uncharged bytes, for which no reply pays.
-func (m *responseMemory) write(bufs net.Buffers, uncharged int) error {
-	if t := m.tenant.Load(); t != nil {
+// write sends bufs and watches the client's progress. Meanwhile it charges uncharged bytes, for which no reply pays,
+// unless records is the charge of a fetch that does.
+func (m *responseMemory) write(bufs net.Buffers, uncharged int, records *account.Charge) error {
+	if t := m.tenant.Load(); t != nil && records == nil {
 		t.account.Add(account.Buffers, int64(uncharged))
 		defer t.account.Add(account.Buffers, -int64(uncharged))
 	}
 
-	m.watch.Begin()
+	m.watch.BeginCharged(records)
 	defer m.watch.End()
 	return listener.WriteWhileMoving(m.conn.net, bufs, writeTimeout)
 }

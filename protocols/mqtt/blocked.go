@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/storage/wakeup"
@@ -110,10 +111,19 @@ func (c *conn) resourceAlarm() bool {
 }
 
 // awaitAlarmEnd blocks a publish of size bytes until the alarm ends. It returns false if the connection has ended instead.
-func (c *conn) awaitAlarmEnd(size int) bool {
-	memory := blockedBytes + c.reader.Size()
-	if !c.reader.Oversized() {
-		memory += size // send has copied the publish
+//
+// A large publish stays in the node's memory for input, through the charge held. Further ones therefore wait in their
+// sockets, and do not use up the blockedBudget.
+func (c *conn) awaitAlarmEnd(size int, held *account.Charge) bool {
+	memory := blockedBytes
+	switch {
+	case size > account.SmallMessage:
+		held.Set(size)
+		memory += account.LargeMessage // the largest read buffer that is not sized for one packet
+	case c.reader.Oversized():
+		memory += c.reader.Size()
+	default:
+		memory += c.reader.Size() + size // send has copied the publish
 	}
 
 	budget := &c.server.blocked

@@ -105,11 +105,11 @@ func testBlockedPublishEndsWithItsConnection(t *testing.T, version byte) {
 		{"unread takeover", 1 << 20, func(r *rig, _ *peer) { r.session("a").onTakeover() }, wire.SessionTakenOver},
 		{"shutdown", 1, func(r *rig, _ *peer) { r.node.last.end(errEnded) }, wire.Success},
 		{"failed write", 1 << 20, func(_ *rig, p *peer) { _ = p.c.Close() }, wire.Success},
-		{"budget", 3 << 20, func(*rig, *peer) {}, wire.Success},
+		{"budget", 100 << 10, func(*rig, *peer) {}, wire.Success},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const budget = 2 << 20
+				const budget = 100 << 10
 				r, p, _ := blockedPeer(t, version, Limits{BlockedTotal: budget})
 				p.send(publishPacket(version, 1, 1, "t", strings.Repeat("x", c.size)))
 				synctest.Wait()
@@ -120,6 +120,9 @@ func testBlockedPublishEndsWithItsConnection(t *testing.T, version byte) {
 				r.wg.Wait()
 				if got := r.srv.blocked.free; got != budget {
 					t.Errorf("free budget: got %d, want %d", got, budget)
+				}
+				if got := r.srv.inbound.Used(); got != 0 {
+					t.Errorf("input in use: got %d bytes, want 0", got)
 				}
 			})
 		})

@@ -55,10 +55,12 @@ func (c *conn) send(topic string, m *wire.Message, size int, token uint64) (matc
 	limit := time.NewTimer(c.publishWait(m.QoS))
 	defer limit.Stop()
 	defer c.restartKeepAlive()
+	held := c.server.inbound.Charge(c.client.Account())
+	defer held.Set(0)
 
 	for isRetriable(err) && c.mayWait(m.QoS) {
 		if m.QoS > 0 && c.resourceAlarm() {
-			if !c.awaitAlarmEnd(size) {
+			if !c.awaitAlarmEnd(size, held) {
 				break
 			}
 			limit.Reset(leaderWaitTimeout)

@@ -46,7 +46,7 @@ func (in *input) Allocate(size, n int) error {
 		if err := c.awaitBacklog(size); err != nil {
 			return err
 		}
-		c.charges.reservation = c.server.inbound.Reserve(c.client.Account(), in)
+		c.charges.reservation = in.reserve()
 	}
 
 	r := c.charges.reservation
@@ -68,6 +68,14 @@ func (in *input) Allocate(size, n int) error {
 
 	c.restartKeepAlive()
 	return c.arm()
+}
+
+// reserve returns a reservation for the packet that is being read. Only a PUBLISH may have to wait for the end of an alarm.
+func (in *input) reserve() *account.Reservation {
+	if first, _ := in.reader.First(); first>>4 == wire.Publish {
+		return in.server.inbound.Reserve(in.client.Account(), in)
+	}
+	return in.server.inbound.ReserveRequest(in.client.Account(), in)
 }
 
 // awaitBacklog leaves a large packet of size bytes in the socket while too many of the tenant's large packets are

@@ -56,7 +56,9 @@ func (s *sender) overdraft(n int) int {
 }
 
 // canReserve reports whether n bytes could be reserved now.
-func (s *sender) canReserve(n int) bool { return n < largeFrame || s.total.CanReserve(s.overdraft(n)) }
+func (s *sender) canReserve(n int) bool {
+	return n < largeFrame || s.total.CanReserve(n, s.overdraft(n))
+}
 
 // reserveBytes reserves n bytes that the caller appends before releasing mu. Small sizes
 // need no reservation.

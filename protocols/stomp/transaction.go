@@ -152,7 +152,7 @@ func (c *conn) onCommit(f *wire.Frame) error {
 	if !tx.Confirmed() {
 		c.Gate.NoteUnconfirmed()
 	}
-	return c.Gate.Hold(tx)
+	return c.Gate.Hold(tx, nil)
 }
 
 // takeDeliveries finds the deliveries of the acks. It precedes the first publish, so that a transaction with a wrong ack

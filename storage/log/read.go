@@ -1,6 +1,7 @@
 package log
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -17,19 +18,38 @@ import (
 // The error is ErrOutOfRange, ErrDropped, or a *PendingError if the first batch is unreadable.
 // A later unreadable batch only ends the result; the next Read reports it.
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
-	return p.read(offset, maxBytes, dst, false)
+	return p.read(offset, maxBytes, dst, readMode{})
+}
+
+// BatchSizeError is the error of ReadWithin if the first batch exceeds the limit.
+type BatchSizeError struct {
+	Size int // of the batch, in bytes
+}
+
+func (e *BatchSizeError) Error() string { return fmt.Sprintf("the next batch has %d bytes", e.Size) }
+
+// ReadWithin reads like Read, but never more than maxBytes. If the first batch is larger, it is not read, and the error is
+// a *BatchSizeError.
+func (p *Partition) ReadWithin(offset int64, maxBytes int, dst []byte) ([]byte, error) {
+	return p.read(offset, maxBytes, dst, readMode{strict: true})
 }
 
 // ReadUncached reads like Read, but adds nothing to the cache, and so evicts nothing that consumers need. Use it to
 // scan much data that will not be read again.
 func (p *Partition) ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error) {
-	return p.read(offset, maxBytes, dst, true)
+	return p.read(offset, maxBytes, dst, readMode{uncached: true})
 }
 
-func (p *Partition) read(offset int64, maxBytes int, dst []byte, uncached bool) ([]byte, error) {
+// readMode holds the differences between the variants of Read.
+type readMode struct{ uncached, strict bool }
+
+func (p *Partition) read(offset int64, maxBytes int, dst []byte, mode readMode) ([]byte, error) {
 	for try := 1; ; try++ {
-		w := walker{p: p, snapshot: p.snapshot(), uncached: uncached}
-		out, err := w.read(offset, maxBytes, dst)
+		w := walker{p: p, snapshot: p.snapshot(), uncached: mode.uncached}
+		out, err := w.read(offset, maxBytes, dst, mode.strict)
+		if _, isTooLarge := errors.AsType[*BatchSizeError](err); isTooLarge {
+			return dst, err
+		}
 		if err == nil || !stale(err) || try == maxTries {
 			if err != nil {
 				err = fmt.Errorf("log: read partition %d at %d: %w", p.id, offset, p.log.readerError(err))
@@ -49,12 +69,16 @@ func (w *walker) check(offset int64) error {
 	return nil
 }
 
-func (w *walker) read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
+func (w *walker) read(offset int64, maxBytes int, dst []byte, strict bool) ([]byte, error) {
 	if err := w.check(offset); err != nil || offset == w.end {
 		return dst, err
 	}
 
 	err := w.seek(offset)
+	if err == nil && !w.done && strict && int(w.entry.Length) > maxBytes {
+		return dst, &BatchSizeError{Size: int(w.entry.Length)}
+	}
+
 	limit := len(dst) + maxBytes
 	begin := len(dst)
 	var blocks *readBlocks

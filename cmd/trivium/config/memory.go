@@ -1,5 +1,7 @@
 package config
 
+import "math"
+
 // Memory limits the memory of the process and its buffers. A zero buffer limit is derived
 // from the process limit; see WithDefaults.
 type Memory struct {
@@ -46,7 +48,16 @@ func (m Memory) WithDefaults(limit int64) Memory {
 	return m
 }
 
-// BufferLimit returns the most that one tenant may hold in one kind of buffer, such as the output of
+// OutputLimit returns the bytes of unsent deliveries, of all tenants together, above which large messages wait. It is
+// a quarter of the process's limit, but enough for a tenant's stalled consumers to leave room for other tenants.
+func OutputLimit(limit int64) int64 {
+	if limit <= 0 {
+		return math.MaxInt64
+	}
+	return max(limit/4, 64<<20)
+}
+
+// BufferLimit returns the size of one kind of buffer, such as the node's input or a tenant's output in
 // a protocol, in bytes: an eighth of the process's limit, but no more than ceiling.
 func BufferLimit(limit int64, ceiling int) int {
 	if limit <= 0 {

@@ -54,6 +54,15 @@ func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 	return dst, p.translate(err)
 }
 
+// ReadWithin is like Read, but returns a *log.BatchSizeError instead of a first batch that exceeds maxBytes.
+func (p *Partition) ReadWithin(offset int64, maxBytes int, dst []byte) ([]byte, error) {
+	dst, err := p.p.Log.ReadWithin(offset, maxBytes, dst)
+	if _, isTooLarge := errors.AsType[*log.BatchSizeError](err); isTooLarge {
+		return dst, err
+	}
+	return dst, p.translate(err)
+}
+
 // ReadUncached is like Read, but adds nothing to the node's cache.
 func (p *Partition) ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	dst, err := p.p.Log.ReadUncached(offset, maxBytes, dst)

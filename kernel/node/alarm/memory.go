@@ -93,7 +93,7 @@ func (m *MemoryGauge) Check(monitor *Monitor) {
 		m.on = true
 		m.nameLargest(monitor)
 		monitor.SetMemory(true, use.over(memoryHigh*percent), m.limit)
-	case m.on && use.live-monitor.Waiting.Load() < memoryLow*percent && use.total < memoryFull*percent:
+	case m.on && use.live-monitor.waitingBytes() < memoryLow*percent && use.total < memoryFull*percent:
 		m.on = false
 		monitor.SetMemory(false, use.live, m.limit)
 	case m.on:

@@ -5,8 +5,8 @@
 // threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking 6(2), 1998): a tenant that is
 // alone gets four fifths, the largest tenant is refused first, and the rest remains for smaller ones.
 //
-// Buffers are freed as data flows, so a connection that needs one waits instead of being refused: see [Reservation] for
-// input and [Watch] for output.
+// Buffers are freed as data flows, so a connection that needs one waits instead of being refused: see [Budget] for
+// input and fetches, and [Pool] and [Watch] for output.
 //
 // Charges are estimates. The ledger also learns the size of the heap, so memory that no account
 // holds is not taken to be free.
@@ -59,7 +59,7 @@ type Account struct {
 	total   atomic.Int64
 	held    [kinds]atomic.Int64
 	refused atomic.Uint64
-	buffers sync.Map // *Pool to *Buffer
+	parts   sync.Map // see perTenant
 }
 
 // SetQuota sets the tenant's quota from its limits.

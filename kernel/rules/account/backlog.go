@@ -35,9 +35,6 @@ type Backlog struct {
 	releasing bool      // a timer will call releaseBurst
 }
 
-// Backlog returns the backlog of a tenant. a may be nil.
-func (in *Input) Backlog(a *Account) *Backlog { return &in.large.Of(a).backlog }
-
 // Add counts a complete message until the caller calls remove.
 func (b *Backlog) Add(size int) (remove func()) {
 	b.mu.Lock()

@@ -1,31 +1,48 @@
 package account
 
-import (
-	"sync"
-	"sync/atomic"
-)
+import "sync/atomic"
 
 // Pool groups the buffers for one purpose, such as the output of a protocol. Each tenant has its own Buffer in the
 // Pool. A Pool is safe for concurrent use, and must not be copied.
 type Pool struct {
 	// Limit is the most that a Buffer holds even if its account has more room, in bytes.
 	Limit int
+	// Node bounds the buffers of all tenants together. It may be nil, and pools may share one.
+	Node *NodeLimit
 
-	once   sync.Once
-	shared *Buffer
+	buffers perTenant[Buffer]
 }
 
 // Of returns a tenant's Buffer. Connections without an account share one.
 func (p *Pool) Of(a *Account) *Buffer {
-	if a == nil {
-		p.once.Do(func() { p.shared = &Buffer{most: int64(p.Limit)} })
-		return p.shared
+	return p.buffers.of(a, func() *Buffer { return &Buffer{account: a, most: int64(p.Limit), node: p.Node} })
+}
+
+// NodeLimit bounds the sum of buffers. Without it, each tenant could exceed its own limit by one large message. It is safe
+// for concurrent use, and must not be copied. A nil NodeLimit allows everything.
+type NodeLimit struct {
+	// Bytes is the sum above which nothing larger than minBuffer is reserved.
+	Bytes int64
+
+	used   atomic.Int64
+	demand demand // of writers
+}
+
+func (l *NodeLimit) isFull() bool { return l != nil && l.used.Load() > l.Bytes }
+
+func (l *NodeLimit) add(n int64) {
+	if l != nil {
+		l.used.Add(n)
 	}
-	b, ok := a.buffers.Load(p)
-	if !ok {
-		b, _ = a.buffers.LoadOrStore(p, &Buffer{account: a, most: int64(p.Limit)})
+}
+
+// reserve adds n bytes unless they are large and the limit is exceeded, and reports whether it did.
+func (l *NodeLimit) reserve(n int64) bool {
+	if l == nil || l.used.Add(n)-n <= l.Bytes || n <= minBuffer {
+		return true
 	}
-	return b.(*Buffer)
+	l.used.Add(-n)
+	return false
 }
 
 // minBuffer is the budget of a Buffer whose account has no room, in bytes. Messages must still flow.
@@ -36,10 +53,9 @@ const minBuffer = 1 << 20
 type Buffer struct {
 	account *Account
 	most    int64
+	node    *NodeLimit // may be nil
 	used    atomic.Int64
 
-	queue    queue
-	backlog  Backlog
 	demand   demand // of writers
 	payloads payloads
 }
@@ -59,19 +75,25 @@ func (b *Buffer) Used() int64 {
 // Over reports whether the budget is used up.
 func (b *Buffer) Over() bool { return b != nil && b.used.Load() > b.limit() }
 
-// CanReserve reports whether usage is at most over bytes above the limit, in which case Reserve
-// would succeed.
-func (b *Buffer) CanReserve(over int) bool { return b == nil || b.used.Load() <= b.limit()+int64(over) }
+// CanReserve reports whether Reserve would succeed.
+func (b *Buffer) CanReserve(n, over int) bool {
+	return b == nil || (b.used.Load() <= b.limit()+int64(over) && (n <= minBuffer || !b.node.isFull()))
+}
 
-// Reserve reserves n bytes if usage is at most over bytes above the limit. Usage can
+// Reserve reserves n bytes if usage is at most over bytes above the limit, and the NodeLimit allows them. Usage can
 // therefore exceed that bound by up to n.
 func (b *Buffer) Reserve(n, over int) bool {
 	if b == nil {
 		return true
 	}
+	if !b.node.reserve(int64(n)) {
+		return false
+	}
+
 	for {
 		used := b.used.Load()
 		if used > b.limit()+int64(over) {
+			b.node.add(-int64(n))
 			return false
 		}
 		if b.used.CompareAndSwap(used, used+int64(n)) {
@@ -95,23 +117,18 @@ func (b *Buffer) Add(n int) {
 		return
 	}
 
-	b.charge(int64(n))
-	if n < 0 && b.queue.waiting.Load() > 0 {
-		b.queue.mu.Lock()
-		defer b.queue.mu.Unlock()
-		b.grant()
-	}
+	b.used.Add(int64(n))
+	b.node.add(int64(n))
+	b.account.Add(Buffers, int64(n))
 }
 
-func (b *Buffer) charge(n int64) {
-	b.used.Add(n)
-	b.account.Add(Buffers, n)
-}
-
-// TryAdd reserves n bytes if they fit the limit, or if the budget is unused.
+// TryAdd reserves n bytes if they fit the limit, or if the budget is unused. It fails while the NodeLimit is exceeded.
 func (b *Buffer) TryAdd(n int) bool {
 	if b == nil {
 		return true
+	}
+	if b.node.isFull() {
+		return false
 	}
 
 	for {
@@ -120,6 +137,7 @@ func (b *Buffer) TryAdd(n int) bool {
 			return false
 		}
 		if b.used.CompareAndSwap(used, used+int64(n)) {
+			b.node.add(int64(n))
 			b.account.Add(Buffers, int64(n))
 			return true
 		}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -34,9 +33,6 @@ type Ledger struct {
 	refused   atomic.Pointer[Account]
 	slowed    atomic.Pointer[Account]
 
-	hugeOverdrafts atomic.Int32 // see beginHugeOverdraft
-	hugeDemand     demand
-
 	mu       sync.Mutex
 	accounts map[string]*Account
 }
@@ -57,17 +53,6 @@ func (l *Ledger) SetHeap(live int64) { l.uncharged.Store(max(live-l.total.Load()
 func (l *Ledger) capacity() int64 { return l.limit.Load() / 100 * capacityPercent }
 func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveDivisor }
 func (l *Ledger) free() int64     { return l.capacity() - l.total.Load() - l.uncharged.Load() }
-
-// beginHugeOverdraft reports whether a reservation of over hugeMessage bytes may exceed its tenant's buffer, and counts
-// it if so. That is allowed if the node has the memory, or if no other such reservation exists on the node.
-func (l *Ledger) beginHugeOverdraft(size int64) bool {
-	if l.hugeOverdrafts.Add(1) == 1 || size <= l.free() {
-		return true
-	}
-	l.hugeOverdrafts.Add(-1)
-	l.hugeDemand.note(time.Now())
-	return false
-}
 
 // Of returns the account of a tenant, or nil if l is nil. Bytes must be released to the Account that
 // was charged, because the name of a deleted tenant may get a new one.

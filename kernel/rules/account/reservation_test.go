@@ -11,9 +11,10 @@ import (
 
 // uploader sends one message at a fixed rate.
 type uploader struct {
-	evicted chan struct{}
-	once    sync.Once
-	paused  atomic.Bool
+	evicted   chan struct{}
+	once      sync.Once
+	paused    atomic.Bool
+	completed func() // called before the reservation of a complete message is released; may be nil
 }
 
 func newUploader() *uploader { return &uploader{evicted: make(chan struct{})} }
@@ -60,6 +61,10 @@ func (u *uploader) upload(t *testing.T, in *Input, a *Account, size, sent, rate 
 		r.Received(n)
 		got += n
 	}
+
+	if u.completed != nil {
+		u.completed()
+	}
 	return true
 }
 
@@ -77,7 +82,7 @@ func TestManyUploadsWaitAndStayWithinTheLimit(t *testing.T) {
 	for _, rate := range []int{2000, 100_000, 100 * mib} {
 		synctest.Test(t, func(t *testing.T) {
 			const limit, size, clients = 4 * mib, mib, 20
-			in := NewInput(limit)
+			in := NewInput(2 * limit) // one tenant gets half
 
 			var done atomic.Int32
 			all := background(t)
@@ -92,7 +97,7 @@ func TestManyUploadsWaitAndStayWithinTheLimit(t *testing.T) {
 
 			begin := time.Now()
 			for done.Load() < clients {
-				if used := in.Large(nil).Used(); used > limit+size {
+				if used := in.Used(); used > limit+size {
 					t.Fatalf("got %d bytes in use, want at most the limit and one message", used)
 				}
 				time.Sleep(time.Second)
@@ -102,7 +107,7 @@ func TestManyUploadsWaitAndStayWithinTheLimit(t *testing.T) {
 			if took := time.Since(begin); took > clients/2*one {
 				t.Errorf("the uploads at %d B/s took %v, want them to run in parallel; one takes %v", rate, took, one)
 			}
-			if used := in.Large(nil).Used(); used != 0 {
+			if used := in.Used(); used != 0 {
 				t.Errorf("got %d bytes in use at the end, want 0", used)
 			}
 		})
@@ -112,7 +117,7 @@ func TestManyUploadsWaitAndStayWithinTheLimit(t *testing.T) {
 func TestAnnouncedMessagesDoNotHoldUpOthers(t *testing.T) {
 	for name, tc := range map[string]struct{ sent, rate int }{"stalled": {10_000, mib}, "trickling": {16 * mib, 1500}} {
 		synctest.Test(t, func(t *testing.T) {
-			in := NewInput(12 * mib)
+			in := NewInput(24 * mib)
 			all := background(t)
 			for range 20 {
 				all.Go(func() { newUploader().upload(t, in, nil, 16*mib, tc.sent, tc.rate) })
@@ -132,7 +137,7 @@ func TestAnnouncedMessagesDoNotHoldUpOthers(t *testing.T) {
 
 func TestSlowSenderIsEvictedOnlyAfterOthersHaveWaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		in := NewInput(mib)
+		in := NewInput(2 * mib)
 		all := background(t)
 		slow := newUploader()
 		all.Go(func() { slow.upload(t, in, nil, 4*mib, 3*mib, 100*mib) })

@@ -14,16 +14,19 @@ import (
 const (
 	Patience = 30 * time.Second
 	slowRate = 1000 // bytes per second
+	// stallLimit applies to the holders of a Charge. Only a few large ones fit a Budget, so a client that moves nothing
+	// at all is not given another Patience once others have waited that long.
+	stallLimit = 2 * time.Second
 )
 
 // Reasons for closing a connection.
 var (
 	ErrSlowHolder = errors.New(
-		"the client moved less than 1 kB/s while others waited 30 s for its memory (vhost limit " + kernel.QuotaMemory + ")")
+		"the client moved too little data while others waited 30 s for its memory (vhost limit " + kernel.QuotaMemory + ")")
 	ErrWriteTimeout = errors.New("the client has stopped reading")
 )
 
-// pace tells whether a connection is slower than slowRate.
+// pace tells whether a connection is slower than a rate.
 type pace struct {
 	since time.Time
 	bytes int64 // moved by then
@@ -31,10 +34,10 @@ type pace struct {
 
 func (p *pace) restart(now time.Time, moved int64) { p.since, p.bytes = now, moved }
 
-// slow reports whether the connection has needed more than Patience for the bytes that slowRate moves
-// in that time.
-func (p *pace) slow(now time.Time, moved int64) bool {
-	if moved-p.bytes >= slowRate*int64(Patience/time.Second) {
+// slow reports whether the connection has needed more than Patience for the bytes that rate, in bytes per second,
+// moves in that time.
+func (p *pace) slow(now time.Time, moved, rate int64) bool {
+	if moved-p.bytes >= rate*int64(Patience/time.Second) {
 		p.restart(now, moved)
 	}
 	return now.Sub(p.since) >= Patience
@@ -55,12 +58,11 @@ func (d *demand) note(now time.Time) {
 	d.last = now
 }
 
-// state reports whether there is a series of requests, and whether it has lasted for Patience.
-func (d *demand) state(now time.Time) (wanted, starved bool) {
+// isStarved reports whether there is a series of requests that has lasted for Patience.
+func (d *demand) isStarved(now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	wanted = now.Sub(d.last) <= Patience
-	return wanted, wanted && d.last.Sub(d.first) >= Patience
+	return now.Sub(d.last) <= Patience && d.last.Sub(d.first) >= Patience
 }
 
 // Receiver is the connection of a Watch. Its methods are called from another goroutine, and must not
@@ -87,6 +89,7 @@ type Watch struct {
 	Timeout time.Duration
 
 	blocked, slow atomic.Bool
+	charge        atomic.Pointer[Charge] // see BeginCharged
 
 	mu      sync.Mutex
 	timer   *time.Timer
@@ -109,6 +112,12 @@ func (w *Watch) Begin() {
 	}
 }
 
+// BeginCharged is Begin for a write of memory that c pays for. c may be nil.
+func (w *Watch) BeginCharged(c *Charge) {
+	w.charge.Store(c)
+	w.Begin()
+}
+
 // End stops watching. Call it when the write has returned.
 func (w *Watch) End() {
 	w.mu.Lock()
@@ -116,6 +125,9 @@ func (w *Watch) End() {
 
 	w.writing = false
 	w.timer.Stop()
+	if w.charge.Load() != nil {
+		w.charge.Store(nil)
+	}
 	if w.blocked.Load() {
 		w.blocked.Store(false)
 		w.slow.Store(false)
@@ -128,29 +140,35 @@ func (w *Watch) Slow() bool { return w.slow.Load() }
 // Want records that the connection is waiting for memory of b. The request is ignored while the connection's own write
 // is blocked, because it could not use the memory. w may be nil if the connection is not writing.
 func (w *Watch) Want(b *Buffer) {
-	if b != nil && (w == nil || !w.blocked.Load()) {
-		b.demand.note(time.Now())
+	if b == nil || (w != nil && w.blocked.Load()) {
+		return
+	}
+
+	now := time.Now()
+	b.demand.note(now)
+	if b.node.isFull() {
+		b.node.demand.note(now)
 	}
 }
 
 func (w *Watch) check() {
 	now := time.Now()
-	timedOut := w.measure(now, w.Client.Moved())
+	stalled := w.measure(now, w.Client.Moved())
 
 	switch {
-	case timedOut:
+	case w.Timeout > 0 && stalled >= w.Timeout:
 		w.Client.EvictReader(ErrWriteTimeout)
-	case w.Slow() && w.Client.Holds().starved(now):
+	case w.Slow() && w.Client.Holds().starved(now), (w.Slow() || stalled >= stallLimit) && w.charge.Load().Starves():
 		w.Client.EvictReader(ErrSlowHolder)
 	}
 }
 
-// measure records the client's progress, and reports whether Timeout has passed without any.
-func (w *Watch) measure(now time.Time, moved int64) (timedOut bool) {
+// measure records the client's progress, and returns for how long it has made none.
+func (w *Watch) measure(now time.Time, moved int64) (stalled time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.writing {
-		return false
+		return 0
 	}
 
 	first := !w.blocked.Swap(true)
@@ -161,16 +179,19 @@ func (w *Watch) measure(now time.Time, moved int64) (timedOut bool) {
 		w.moved, w.movedAt = moved, now
 	}
 
-	w.slow.Store(w.pace.slow(now, moved))
+	w.slow.Store(w.pace.slow(now, moved, slowRate))
 	w.timer.Reset(watchInterval)
-	return w.Timeout > 0 && now.Sub(w.movedAt) >= w.Timeout
+	return now.Sub(w.movedAt)
 }
 
-// starved reports whether the buffer is nearly full, and clients have lacked its memory for Patience.
+// starved reports whether clients have lacked the buffer's memory for Patience: it is nearly full, or it holds a large
+// message while the NodeLimit is exceeded.
 func (b *Buffer) starved(now time.Time) bool {
 	if b == nil {
 		return false
 	}
-	_, starved := b.demand.state(now)
-	return starved && b.used.Load() > b.limit()/4*3
+	if b.node.isFull() && b.used.Load() > minBuffer && b.node.demand.isStarved(now) {
+		return true
+	}
+	return b.demand.isStarved(now) && b.used.Load() > b.limit()/4*3
 }

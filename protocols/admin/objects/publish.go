@@ -34,7 +34,7 @@ func publishRaw(c *request.Caller, req *api.PublishRequest) (*api.Published, err
 
 // publishPayload publishes the body of the request, and reports whether anything has received it.
 func publishPayload(c *request.Caller, req *api.PublishRequest) (routed bool, err error) {
-	if err := c.BeginPublish(req.VHost); err != nil {
+	if err := c.BeginPublish(); err != nil {
 		return false, err
 	}
 
@@ -60,7 +60,7 @@ func publishPayload(c *request.Caller, req *api.PublishRequest) (routed bool, er
 	if m.headers, err = messageHeaders(req); err != nil {
 		return false, err
 	}
-	if m.payload, err = c.ReadPayload(limit); err != nil {
+	if m.payload, err = c.ReadPayload(limit, c.Config.Input, conn.Tenant().Account()); err != nil {
 		return false, err
 	}
 

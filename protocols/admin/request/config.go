@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -72,6 +73,8 @@ type Config struct {
 	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and
 	// the least is 64 MiB.
 	Memory int64
+	// Input is the node's memory for the payloads of publishes. It may be nil.
+	Input *account.Input
 	// MaxBody limits the bodies of POST /api/publish.
 	MaxBody BodyLimits
 	// Forwarding finds the client's address in a request from a trusted reverse proxy.

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"os"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 const (
@@ -59,14 +61,13 @@ func (q *Request) ReadBody(limit, decoded int64) ([]byte, error) {
 	return raw.Bytes(), nil
 }
 
-// copyBody copies the remainder of a large body, with a deadline for each chunk. A publish has only the overall
-// ReadTimeout, because a device may have a slow link. tenantShares limits the memory that such slow uploads hold.
+// copyBody copies the remainder of a large body, with a deadline for each chunk.
 func (q *Request) copyBody(to io.Writer, body io.Reader) error {
 	control := http.NewResponseController(q.w)
 	end := time.Now().Add(ReadTimeout)
 	for {
 		step := time.Now().Add(bodyChunkTimeout)
-		if step.After(end) || q.publishesTo != "" {
+		if step.After(end) {
 			step = end
 		}
 		if err := control.SetReadDeadline(step); err != nil {
@@ -84,20 +85,6 @@ func (q *Request) copyBody(to io.Writer, body io.Reader) error {
 			return err
 		}
 	}
-}
-
-// ReadPayload reads the body of a publish, of up to limit bytes. The result is not nil.
-func (q *Request) ReadPayload(limit int64) ([]byte, error) {
-	payload, err := q.ReadBody(limit, 0)
-	if err != nil {
-		return nil, err
-	}
-
-	q.memory.shrink(bodyCopies * int64(len(payload))) // a body of unknown length has reserved for the limit
-	if payload == nil {
-		payload = []byte{}
-	}
-	return payload, nil
 }
 
 // refuse sends an error. It then discards the rest of a large body if the user has logged in, because most clients do
@@ -122,7 +109,7 @@ func bodyError(err error) error {
 	if large, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return tooLarge("request body exceeds the limit of %d bytes", large.Limit)
 	}
-	if errors.Is(err, os.ErrDeadlineExceeded) { // clients do not repeat a request after 400
+	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, account.ErrSlowHolder) { // clients do not repeat a request after 400
 		return NewError(http.StatusRequestTimeout, "request_timeout", "the request body did not arrive in time")
 	}
 	return BadRequest("failed to read the request body")

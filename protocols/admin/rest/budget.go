@@ -18,10 +18,6 @@ const (
 	MemoryTimeout = 15 * time.Second
 	// maxRequests limits one user's requests that hold or wait for memory in one pool.
 	maxRequests = 512
-	// tenantShares is how many user shares of a pool the publishes to one tenant may hold together. The large pool has
-	// three shares, so one share is left for operators and other tenants, however many of a tenant's devices upload
-	// slowly.
-	tenantShares = 2
 )
 
 var errNoMemory = Unavailable("too many concurrent requests or unread responses (see the setting memory.http)")
@@ -48,37 +44,31 @@ func (b *memoryBudget) allowance(read bool) int64 {
 	return b.small.share / 32
 }
 
-// memoryPool is a fixed amount of memory, divided into equal shares. One user may hold at most one share, and the
-// publishes to one tenant at most tenantShares shares. It is safe for concurrent use.
+// memoryPool is a fixed amount of memory, divided into equal shares. One user may hold at most one share. It is safe for
+// concurrent use.
 type memoryPool struct {
 	free  *semaphore.Weighted
 	share int64
 
 	mu      sync.Mutex
-	holders map[holder]*holding // the users and tenants that hold or wait for memory
+	holders map[string]*holding // the users that hold or wait for memory
 }
 
-// holder is a user or a tenant.
-type holder struct {
-	name     string
-	isTenant bool
-}
-
-// holding tracks a holder's use of a pool: the memory that the holder may still acquire, and its number of requests.
+// holding tracks a user's use of a pool: the memory that the user may still acquire, and its number of requests.
 type holding struct {
-	holder
+	user     string
 	free     *semaphore.Weighted
 	requests int
 }
 
 func newMemoryPool(size, shares int64) *memoryPool {
-	return &memoryPool{free: semaphore.NewWeighted(size), share: size / shares, holders: map[holder]*holding{}}
+	return &memoryPool{free: semaphore.NewWeighted(size), share: size / shares, holders: map[string]*holding{}}
 }
 
-// acquire waits for n bytes, or for the user's whole share if that is less. tenant is empty unless the memory is for a
-// publish. A request for no bytes is only counted, and never waits. The error is errNoMemory.
-func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) (reservation, error) {
-	r := p.join(user, tenant)
+// acquire waits for n bytes, or for the user's whole share if that is less. A request for no bytes is only counted, and
+// never waits. The error is errNoMemory.
+func (p *memoryPool) acquire(ctx context.Context, user string, n int64) (reservation, error) {
+	r := p.join(user)
 	if r.pool == nil {
 		return r, errNoMemory
 	}
@@ -89,15 +79,14 @@ func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) 
 	ctx, cancel := context.WithTimeout(ctx, MemoryTimeout)
 	defer cancel()
 
+	// The user's share comes first, so that one user's backlog does not queue ahead of others.
 	n = min(n, p.share)
-	limits := r.limits()
-	for i, limit := range limits {
-		if limit.Acquire(ctx, n) == nil {
-			continue
-		}
-		for _, acquired := range limits[:i] {
-			acquired.Release(n)
-		}
+	if r.holding.free.Acquire(ctx, n) != nil {
+		r.release()
+		return r, errNoMemory
+	}
+	if p.free.Acquire(ctx, n) != nil {
+		r.holding.free.Release(n)
 		r.release()
 		return r, errNoMemory
 	}
@@ -108,50 +97,34 @@ func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) 
 
 // join counts a request, and returns its empty reservation. It returns the zero reservation if the user already has
 // maxRequests requests.
-func (p *memoryPool) join(user, tenant string) reservation {
+func (p *memoryPool) join(user string) reservation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if own := p.holders[holder{name: user}]; own != nil && own.requests == maxRequests {
+
+	h := p.holders[user]
+	if h == nil {
+		h = &holding{user: user, free: semaphore.NewWeighted(p.share)}
+		p.holders[user] = h
+	}
+	if h.requests == maxRequests {
 		return reservation{}
 	}
-
-	r := reservation{pool: p}
-	add := func(who holder, size int64) {
-		if p.holders[who] == nil {
-			p.holders[who] = &holding{holder: who, free: semaphore.NewWeighted(size)}
-		}
-		p.holders[who].requests++
-		r.holdings = append(r.holdings, p.holders[who])
-	}
-	add(holder{name: user}, p.share)
-	if tenant != "" {
-		add(holder{name: tenant, isTenant: true}, tenantShares*p.share)
-	}
-	return r
+	h.requests++
+	return reservation{pool: p, holding: h}
 }
 
 // reservation is the memory that one request holds. The zero value holds none.
 type reservation struct {
-	pool     *memoryPool
-	holdings []*holding // the user's, and for a publish the tenant's
-	bytes    int64
-}
-
-// limits returns what the reservation counts against. The narrowest comes first, so that the backlog of
-// a user or a tenant does not queue ahead of others.
-func (r *reservation) limits() (list []*semaphore.Weighted) {
-	for _, h := range r.holdings {
-		list = append(list, h.free)
-	}
-	return append(list, r.pool.free)
+	pool    *memoryPool
+	holding *holding
+	bytes   int64
 }
 
 // shrink returns all but n bytes to the pool.
 func (r *reservation) shrink(n int64) {
 	if excess := r.bytes - n; excess > 0 {
-		for _, limit := range r.limits() {
-			limit.Release(excess)
-		}
+		r.holding.free.Release(excess)
+		r.pool.free.Release(excess)
 		r.bytes = n
 	}
 }
@@ -166,11 +139,9 @@ func (r *reservation) release() {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, h := range r.holdings {
-		h.requests--
-		if h.requests == 0 {
-			delete(p.holders, h.holder)
-		}
+	r.holding.requests--
+	if r.holding.requests == 0 {
+		delete(p.holders, r.holding.user)
 	}
 	*r = reservation{}
 }
@@ -181,15 +152,6 @@ func (q *Request) isMetered() bool {
 	return !q.Operation.Unmetered && q.Operation.Role != api.RolePublic
 }
 
-// BeginPublish counts an unmetered request as a publish to a tenant, so that the memory that it reserves later counts
-// against the tenant's share. A small body needs no reservation, because http.max_connections bounds the total size of
-// small bodies.
-func (q *Request) BeginPublish(tenant string) (err error) {
-	q.memory, err = q.budget.small.acquire(q.Context(), q.user, "", 0) // only limits the requests of the user
-	q.publishesTo = tenant
-	return err
-}
-
 // admit reserves the memory that an authorized request starts with: its allowance, or what the
 // largest response of its route has needed.
 func (q *Request) admit() (err error) {
@@ -198,10 +160,10 @@ func (q *Request) admit() (err error) {
 	}
 	n := q.budget.allowance(q.Operation.IsRead())
 	if q.Operation.IsRead() && q.route.largest.Load() > n {
-		q.memory, err = q.budget.large.acquire(q.Context(), q.user, "", q.route.largest.Load())
+		q.memory, err = q.budget.large.acquire(q.Context(), q.user, q.route.largest.Load())
 		return err
 	}
-	q.memory, err = q.budget.small.acquire(q.Context(), q.user, "", n)
+	q.memory, err = q.budget.small.acquire(q.Context(), q.user, n)
 	return err
 }
 
@@ -223,7 +185,7 @@ func (q *Request) Charge(n int64) error {
 	if q.memory.pool == large { // two requests that wait for more could block each other
 		q.memory.release()
 	}
-	r, err := large.acquire(q.Context(), q.user, q.publishesTo, n)
+	r, err := large.acquire(q.Context(), q.user, n)
 	q.memory.release()
 	q.memory = r
 	return err
@@ -247,7 +209,10 @@ func (q *Request) ChargeResponse(n int64) error {
 func (q *Request) Keep(n int64) { q.memory.shrink(n + q.budget.allowance(q.Operation.IsRead())) }
 
 // ReleaseMemory releases all that the request has reserved.
-func (q *Request) ReleaseMemory() { q.memory.release() }
+func (q *Request) ReleaseMemory() {
+	q.memory.release()
+	q.payload.Release()
+}
 
 // Budget returns the memory budget of all requests and responses, in bytes.
 func (q *Request) Budget() int64 { return q.budget.size }

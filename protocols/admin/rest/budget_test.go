@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -18,7 +17,7 @@ import (
 func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newMemoryPool(300, 3)
-		held, err := p.acquire(t.Context(), "slow", "", 1000)
+		held, err := p.acquire(t.Context(), "slow", 1000)
 		if err != nil || held.bytes != 100 {
 			t.Fatalf("a request larger than a share: got %d bytes and %v, want 100", held.bytes, err)
 		}
@@ -26,7 +25,7 @@ func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 		var waiting sync.WaitGroup
 		for range maxRequests - 1 {
 			waiting.Go(func() {
-				if _, err := p.acquire(t.Context(), "slow", "", 50); err == nil {
+				if _, err := p.acquire(t.Context(), "slow", 50); err == nil {
 					t.Error("a user got more than a share")
 				}
 			})
@@ -34,11 +33,11 @@ func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 
 		synctest.Wait()
 		begin := time.Now()
-		if _, err := p.acquire(t.Context(), "slow", "", 1); err == nil {
+		if _, err := p.acquire(t.Context(), "slow", 1); err == nil {
 			t.Error("a request beyond maxRequests was admitted")
 		}
 
-		other, err := p.acquire(t.Context(), "other", "", 100)
+		other, err := p.acquire(t.Context(), "other", 100)
 		if err != nil || time.Since(begin) > 0 {
 			t.Errorf("another user: got %v after %v, want memory at once", err, time.Since(begin))
 		}
@@ -54,46 +53,17 @@ func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 	})
 }
 
-func TestPublishesToOneTenantLeaveMemoryToOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newMemoryPool(300, 3)
-		var uploads sync.WaitGroup
-		for device := range 10 {
-			uploads.Go(func() {
-				r, _ := p.acquire(t.Context(), strconv.Itoa(device), "busy", 100) // some give up
-				time.Sleep(MemoryTimeout * 2 / 3)
-				r.release()
-			})
-		}
-		synctest.Wait()
-
-		begin := time.Now()
-		for _, tenant := range []string{"", "other"} {
-			r, err := p.acquire(t.Context(), "busy", tenant, 100)
-			if err != nil || time.Since(begin) > 0 {
-				t.Errorf("tenant %q: got %v after %v, want memory at once", tenant, err, time.Since(begin))
-			}
-			r.release()
-		}
-
-		uploads.Wait()
-		if len(p.holders) != 0 || !p.free.TryAcquire(300) {
-			t.Errorf("after release: got holders %v or memory in use, want none", p.holders)
-		}
-	})
-}
-
 func TestRequestWithoutMemoryDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newMemoryPool(100, 1)
 		var requests sync.WaitGroup
 		for range 2 {
-			requests.Go(func() { _, _ = p.acquire(t.Context(), "operator", "", 100) })
+			requests.Go(func() { _, _ = p.acquire(t.Context(), "operator", 100) })
 		}
 		synctest.Wait()
 
 		begin := time.Now()
-		if _, err := p.acquire(t.Context(), "operator", "", 0); err != nil || time.Since(begin) > 0 {
+		if _, err := p.acquire(t.Context(), "operator", 0); err != nil || time.Since(begin) > 0 {
 			t.Errorf("got %v after %v, want no error at once", err, time.Since(begin))
 		}
 		requests.Wait()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
@@ -30,10 +31,9 @@ type Request struct {
 	segments []string // of the path, decoded
 	user     string   // empty before the login
 
-	budget *memoryBudget
-	memory reservation
-	// publishesTo is the tenant whose share of the memory the request counts against; see BeginPublish.
-	publishesTo string
+	budget  *memoryBudget
+	memory  reservation
+	payload *account.Reservation // nil unless ReadPayload has read a large body
 
 	entry            *auditEntry // nil unless the operation is audited
 	deadlinesRemoved bool

@@ -194,7 +194,12 @@ func (r *Reader) releaseFrame() {
 	if cap(r.frame.Headers) > keptHeaders {
 		r.frame.Headers = nil
 	}
+	r.ReleaseBody()
+}
 
+// ReleaseBody removes the body from the frame that Next has returned, and frees a buffer that only it has needed.
+func (r *Reader) ReleaseBody() {
+	r.frame.Body = nil
 	if large := r.buf; len(large) > KeptBuffer {
 		r.buf = make([]byte, KeptBuffer)
 		r.end = copy(r.buf, large[r.start:r.end])
