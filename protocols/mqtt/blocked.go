@@ -391,6 +391,13 @@ func (c *conn) endBlocked(reason error) {
 	c.end(wire.Success, "", reason)
 }
 
+// awaitsAcks reports whether the client has deliveries that it has not acknowledged.
+func (s *sender) awaitsAcks() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.win.slots, func(e slot) bool { return e.id != 0 })
+}
+
 // holdsQoS2Jobs reports whether closing the connection could repeat QoS 2 deliveries; see putBackShared.
 func (s *sender) holdsQoS2Jobs() bool {
 	s.mu.Lock()

@@ -11,6 +11,12 @@ import (
 // part of a packet: the reader's stack, state and smallest buffer.
 const unfinishedBytes = 16 << 10
 
+// alarmPatience is how long a client with unacknowledged deliveries waits for memory during an alarm.
+const alarmPatience = 2 * time.Second
+
+var errAcksBlocked = newError(wire.ServerBusy,
+	"the node has no memory for a large publish during an alarm, and cannot read the acknowledgements behind it")
+
 // inputCharges is what a connection's reader has charged to its tenant.
 type inputCharges struct {
 	reservation *account.Reservation // for a packet that exceeds the buffer; nil without one
@@ -40,6 +46,7 @@ func (in *input) ReadAhead(n int) bool {
 }
 
 // Allocate implements wire.Memory. The time that it waits does not count against the keep alive.
+// Acknowledgements cannot be read meanwhile, and may be what ends an alarm, so a client that owes some is then closed.
 func (in *input) Allocate(size, n int) error {
 	c := (*conn)(in)
 	if c.charges.reservation == nil {
@@ -56,7 +63,16 @@ func (in *input) Allocate(size, n int) error {
 
 	ping := time.NewTicker(pingInterval)
 	defer ping.Stop()
+	outsideAlarm := time.Now()
 	for !r.Allocate(size, n) {
+		if !c.resourceAlarm() || !c.out.awaitsAcks() {
+			outsideAlarm = time.Now()
+		} else if time.Since(outsideAlarm) >= alarmPatience {
+			c.warnLimit(errAcksBlocked.Error(), "the connection is closed")
+			c.endBlocked(errAcksBlocked)
+			return errEnded
+		}
+
 		select {
 		case <-r.Ready():
 		case <-ping.C:

@@ -13,7 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// A worker publishes a result before it acknowledges its job. A large result exceeds the budget, and a small one waits.
+// A worker publishes a result before it acknowledges its job. A large result finds the node's memory for input
+// taken by another publisher, and a small one waits.
 func TestAlarmDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 	slow.Skip(t)
 	const queue = "$share/workers/jobs/#"
@@ -27,18 +28,25 @@ func TestAlarmDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 	harness.PublishConfirmed(t, p.ch, "amq.topic", "jobs.resize", job)
 	empty := fill(t, dir, 150<<20)
 	wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
-	work := func(resultSize int) *wiretest.Client {
+	result := func(size int) string {
+		return wiretest.Packet(0x32, wiretest.Text("results")+"\x00\x01"+strings.Repeat("x", size))
+	}
+	large := result(15 << 20)
+	camera := wiretest.Open(t, b.MQTT, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
+	camera.SendRaw(large)
+	camera.Ping()
+	work := func(packet string) *wiretest.Client {
 		c := wiretest.Open(t, b.MQTT, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
 		c.Subscribe(wire.Filter{Name: queue, QoS: 1})
 		c.WantMessages(false, "job")
-		c.SendRaw(wiretest.Packet(0x32, wiretest.Text("results")+"\x00\x01"+strings.Repeat("x", resultSize)))
+		c.SendRaw(packet)
 		return c
 	}
 
 	for range 5 {
-		work(15 << 20).WantEnd(0)
+		work(large[:4<<10]).WantEnd(0) // the node reads no more than this
 	}
-	worker := work(1)
+	worker := work(result(1))
 	worker.Ping()
 	empty()
 
