@@ -1,4 +1,4 @@
-// Package laws tests the whole broker against six laws, on random installations.
+// Package laws tests the whole broker against ten laws, on random installations.
 //
 //  1. Accounting. An acknowledged message reaches each of its destinations and no other, unchanged, and is not delivered
 //     again once it is settled. A destination may lack it only if its own limits, or what a client did to that message,
@@ -10,6 +10,12 @@
 //  4. A true status. The status names what refuses publishes or is stuck, and has no error afterwards.
 //  5. No interference. A viewer, a reader, an unused rule or another tenant changes nothing for the others.
 //  6. Conformance. Every packet decodes in its client's version of the protocol, and respects that client's limits.
+//  7. No innocent loss. A length limit costs a message only if the queue's own publishers have filled it. A dead letter waits
+//     for a full target. A move, replay, import or preview loses nothing while live traffic stays below half of the limit.
+//  8. Order. With order by key, or with a single active consumer whose prefetch is 1, acknowledgements follow the publishes
+//     through failures and failovers. Priorities and a retry delay that was set are exceptions for the latter.
+//  9. Recovery. Once a worker is healthy and the delays have ended, it gets its whole prefetch again, with no operator.
+//  10. A true preview. In a quiet queue, an operation discards what its preview has counted, and no more than its limit.
 //
 // The test sees only what clients, the API and the metrics show. It has four parts:
 //
@@ -23,10 +29,12 @@
 //
 // Each seed has a busy plan for the first four laws. Some also have a calm plan, which runs twice for the fifth law.
 // Before them it runs a fleet, whose clients fill their windows and buffers; see fleet_test.go. In all of these, the seed
-// draws the limits of the nodes, each client draws a profile, and the last law is checked.
+// draws the limits of the nodes, each client draws a profile, and the sixth law is checked. Meanwhile its trials check
+// the last four laws on a broker of their own; see trial_test.go.
 //
 // To add a feature, add an entry to features. If it gives a message a new way to leave a destination, add that to the exits
-// in ledger_test.go. The exceptions to the laws and the known faults are in exceptions_test.go.
+// in ledger_test.go. The exceptions to the laws and the known faults are in exceptions_test.go. A new setting of queues
+// also belongs in trialSettings.
 package laws
 
 import (
@@ -59,6 +67,7 @@ var (
 	nodeCount   = flag.Int("nodes", 0, "number of nodes; 0 gives every fourth seed three, and the others one")
 	onlyAdd     = flag.String("addition", "", "give every seed a calm plan with this addition: viewer, reader, rule or tenant")
 	onlyFleets  = flag.Bool("fleets", false, "run only the fleet of each seed")
+	onlyTrials  = flag.Bool("trials", false, "run only the trials of each seed")
 	knownToo    = flag.Bool("known", false, "also look for the known faults")
 	shrinkLimit = flag.Duration("shrink", 3*time.Minute, "time to spend on shrinking the first failure")
 	patience    = flag.Duration("patience", time.Minute, "time for which a law may be false before it is broken")
@@ -68,7 +77,7 @@ var (
 // shrinkPatience replaces patience while a failure is shrunk. The result is checked again with patience.
 const shrinkPatience = 3 * time.Second
 
-// A law is one of the six laws.
+// A law is one of the laws of the package comment.
 type law string
 
 const (
@@ -78,6 +87,10 @@ const (
 	trueStatus     law = "a true status"
 	noInterference law = "no interference"
 	conformance    law = "conformance"
+	noInnocentLoss law = "no innocent loss"
+	ordering       law = "order"
+	recovery       law = "recovery"
+	truePreview    law = "a true preview"
 )
 
 // A violation is a broken law. Shrinking keeps its law and its kind.
@@ -176,7 +189,14 @@ func seedsToRun(first uint64) iter.Seq[uint64] {
 }
 
 func (c *campaign) testSeed(t *testing.T, seed uint64) {
-	if !testFleet(t, seed) || *onlyFleets {
+	// Trials mostly wait for delays, so they run beside the rest.
+	var trials sync.WaitGroup
+	defer trials.Wait()
+	if !*onlyFleets {
+		trials.Go(func() { testTrials(t, seed) })
+	}
+
+	if *onlyTrials || !testFleet(t, seed) || *onlyFleets {
 		return
 	}
 

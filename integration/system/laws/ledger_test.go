@@ -323,7 +323,7 @@ func (l *ledger) exitsOfDeath(a *arrival, reason string, eras []settings) (all [
 		e := exit{reason: reason, to: later.deadLetterTarget(), during: a.stay, repeats: l.isDisturbed(a.stay)}
 		if !s.keepsDeadLetters() && !isKept {
 			e.unroutable = "dead_letter_failed"
-			if reason != "expired" { // no plan has as many as may wait for room
+			if reason == "max_length" { // any other waits, and no plan has more than may wait
 				e.refused = "dead_letter_failed"
 			}
 		}

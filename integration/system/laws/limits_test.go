@@ -56,6 +56,7 @@ const (
 	limitStream = 2 + iota
 	profileStream
 	fleetStream
+	trialStream
 )
 
 // limits are the settings of a node, by their flags.

@@ -69,3 +69,39 @@ func TestFleetsCatchMutants(t *testing.T) {
 		})
 	}
 }
+
+// TestTrialsCatchMutants does the same for bugs in which the features of a queue harm each other.
+func TestTrialsCatchMutants(t *testing.T) {
+	slow.Skip(t)
+	mutants.SkipIfUnwanted(t)
+	wanted := map[string]struct {
+		event event
+		law   law
+	}{
+		"move-fills-target":        {moveIn, noInnocentLoss},
+		"kept-message-is-passed":   {workerOutage, ordering},
+		"rejected-letter-dropped":  {fullTarget, noInnocentLoss},
+		"allowance-never-grows":    {workerOutage, recovery},
+		"limit-ignores-scheduling": {discarding, truePreview},
+	}
+	binary := mutants.Broker(t, slices.Sorted(maps.Keys(wanted))...)
+
+	for name, want := range wanted {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("SELECTED_MUTANT", name)
+			var trials []trial
+			for seed := uint64(1); seed <= defaultSeeds; seed++ {
+				trials = append(trials, drawTrials(seed)...)
+			}
+			trials = slices.DeleteFunc(trials, func(t trial) bool { return t.event != want.event })
+
+			found := runTrials(t, trials, 1, binary)
+
+			i := slices.IndexFunc(found, func(v *violation) bool { return v.law == want.law })
+			if i < 0 {
+				t.Fatalf("no trial of the first %d seeds breaks the law %q; got %v", defaultSeeds, want.law, found)
+			}
+			t.Logf("%d of %d trials fail, such as: %v", len(found), len(trials), found[i])
+		})
+	}
+}

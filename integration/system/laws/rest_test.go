@@ -141,7 +141,7 @@ func (r *run) isUnread(d *destination) bool {
 	return strings.HasPrefix(d.name, retryPrefix) && len(r.consumersOf(d.name)) == 0
 }
 
-// mayAwaitRoom reports whether the dead letters of a queue may wait for a full target, as expired messages do by default.
+// mayAwaitRoom reports whether the dead letters of a queue may wait for a full target.
 func (r *run) mayAwaitRoom(d *destination, backlogs map[string]backlog) bool {
 	return len(r.fullQueues(backlogs, d.deadLetterTargets()...)) > 0
 }
