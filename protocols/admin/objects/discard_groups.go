@@ -6,7 +6,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
-	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
@@ -60,7 +59,8 @@ func previewRewind(c *request.Caller, req *api.RewindRequest) (*api.DiscardPrevi
 // mayOmitEvictions reports whether the preview of a queue's rewind may have come from a leader that counts neither the
 // messages that come back nor those that the limits then drop. Such a leader reports none of either.
 func mayOmitEvictions(c *request.Caller, req *api.RewindRequest, to kernel.Position, restored int64) bool {
-	if c.Broker.View.State().Version() >= version.V2 || to.Kind == kernel.AtEnd {
+	hasVersion2 := c.Broker.Topology.CheckFinalized("counting evictions") == nil
+	if hasVersion2 || to.Kind == kernel.AtEnd {
 		return false
 	}
 	q, ok := c.Status.Queue(req.VHost, req.Name)
