@@ -124,15 +124,21 @@ func drawTrial(random *rand.Rand, queue string, e event) trial {
 	t := trial{
 		queue:     queue,
 		event:     e,
-		queueType: oneOf(random, "classic", "quorum", "quorum"),
+		queueType: oneOf(random, "classic", "classic", "quorum"),
 		settings:  settings{},
 		prefetch:  oneOf(random, 1, trialKeys, trialKeys),
 		node:      random.IntN(3),
 		choices:   random.Uint64(),
 	}
 
-	// Many settings make many pairs, but one of them often hides a fault of the others.
-	chance := oneOf(random, 0.1, 0.5)
+	// Many settings make many pairs, but one of them often hides a fault of the others. A trial with few has the defaults of a
+	// quorum queue, under which the most messages wait.
+	chance := 0.5
+	isSparse := random.IntN(2) == 0
+	if isSparse {
+		chance, t.queueType = 0.05, "quorum"
+	}
+
 	decisive := oneOf(random, decisiveSettings[e]...)
 	for _, s := range trialSettings {
 		if s.fits(t.queueType) && (s.name == decisive || random.Float64() < chance) {
@@ -142,7 +148,7 @@ func drawTrial(random *rand.Rand, queue string, e event) trial {
 
 	t.completeSettings()
 	t.hasPriorities = t.has("max-priority") || (t.queueType == "quorum" && random.Float64() < chance)
-	if t.has("single-active-consumer") && random.IntN(2) == 0 {
+	if t.has("single-active-consumer") && (isSparse || random.IntN(2) == 0) {
 		t.prefetch = 1
 	}
 	return t
