@@ -271,16 +271,30 @@ func (tx *transaction) commit(b *txBuffer) error {
 	for i := range b.publishes {
 		p := &b.publishes[i]
 		more := i+1 < len(b.publishes) && b.publishes[i+1].method == p.method
-		if err := tx.untilAnswered(func() error { return tx.publish(p, more, b.followsHeld) }); err != nil {
+		if err := tx.untilAnswered(func() error { return tx.publish(p, uint64(i), more, b.followsHeld) }); err != nil {
 			return err
 		}
 	}
 
+	err := tx.results.wait(tx.ctx)
+	if err == nil {
+		tx.returnUnmatched(b)
+	}
 	tx.rec = builder{} // drop the builder's references to the memory of b
-	if err := tx.results.wait(tx.ctx); err != nil {
+	if err != nil {
 		return err
 	}
 	return tx.commitAcks(b)
+}
+
+// returnUnmatched returns the mandatory messages of b whose queues were deleted while they were on their way.
+func (tx *transaction) returnUnmatched(b *txBuffer) {
+	var props wire.Properties
+	for _, i := range tx.results.takeUnmatched() {
+		p := &b.publishes[i]
+		tx.load(p, &props)
+		tx.ch.returnMessage(&p.method, &props, p.body)
+	}
 }
 
 // untilAnswered repeats a step of a commit while its permission cannot be checked. A failed commit would close the
@@ -331,14 +345,15 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 }
 
 // publish passes one message to the kernel, waiting for alarms to clear. If followsHeld is set, it also waits until the
-// gate holds no publishes, so that earlier messages go first. more is kernel.PublishOptions.More.
-func (tx *transaction) publish(p *txPublish, more, followsHeld bool) error {
+// gate holds no publishes, so that earlier messages go first. index is its place in the transaction, and more is
+// kernel.PublishOptions.More.
+func (tx *transaction) publish(p *txPublish, index uint64, more, followsHeld bool) error {
 	c := tx.ch.c
 	var props wire.Properties
 	for {
 		if !c.blocked.alarm.Load() && (!followsHeld || !c.gate.Holding()) {
 			tx.load(p, &props)
-			matched, err := tx.rec.publish(tx.pub, &p.method, kernel.PublishOptions{Confirm: true, More: more}, 0)
+			matched, err := tx.rec.publish(tx.pub, &p.method, kernel.PublishOptions{Confirm: true, More: more}, index)
 			switch {
 			case err == nil && matched == 0 && p.method.Mandatory:
 				tx.ch.returnMessage(&p.method, &props, p.body)
@@ -413,7 +428,8 @@ type txResults struct {
 
 	mu        sync.Mutex
 	completed uint64
-	err       error // the first failure; it closes the channel
+	err       error    // the first failure; it closes the channel
+	unmatched []uint64 // the indexes of the mandatory publishes that have reached no queue
 }
 
 // Completed implements kernel.Completion.
@@ -422,8 +438,21 @@ func (r *txResults) Completed(token uint64, res kernel.Result) {
 	defer r.mu.Unlock()
 	r.completed++
 	if r.err == nil {
-		r.err = failureOf(token, res)
+		r.err = res.Err
 	}
+	if res.Unmatched && token&mandatoryToken != 0 {
+		r.unmatched = append(r.unmatched, token&^mandatoryToken)
+	}
+}
+
+// takeUnmatched removes the unmatched publishes, and returns their indexes in ascending order.
+func (r *txResults) takeUnmatched() []uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	indexes := r.unmatched
+	r.unmatched = nil
+	slices.Sort(indexes)
+	return indexes
 }
 
 // Flush implements kernel.Completion.
