@@ -95,6 +95,32 @@ func TestTransfersTogetherLeaveHalfOfTheLimit(t *testing.T) {
 	})
 }
 
+func TestMoveLeavesRoomForWhatAFailedConsumerReturns(t *testing.T) {
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		for target, limit := range map[string]amqp.Table{"count": {"x-max-length": 100}, "bytes": {"x-max-length-bytes": 1000}} {
+			s.declare(target, limit)
+			s.declare("old."+target, nil)
+			s.fill("old."+target, 90)
+			conn, ch := s.node.DialAMQP(t)
+			harness.Must(t, ch.Qos(60, 0, false))
+			_, err := ch.Consume(target, "", false, false, false, false, nil)
+			harness.Must(t, err)
+
+			status := s.detach("move", "old."+target, target)
+
+			s.await(target, backlog{Unacked: 51})
+			wait.Equal(t, "the move", waitsForRoom, status)
+			s.fill(target, 49)
+			harness.Must(t, conn.Close())
+			s.drain(target, 90+49)
+		}
+
+		if got := s.discards("max_length"); got != 0 {
+			t.Errorf("got %d discards, want none", got)
+		}
+	})
+}
+
 func TestMoveCountsDelayedMessagesAndFillsAQueueWithoutConsumers(t *testing.T) {
 	onOneNodeAndThree(t, func(t *testing.T, s *site) {
 		s.declare("old", nil)

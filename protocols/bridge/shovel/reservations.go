@@ -54,6 +54,10 @@ func (r *reservations) answer(
 
 	room.Records += others.messages
 	room.Bytes += others.bytes
+	if resp.IsHalved { // a consumer that fails returns what it holds, which would push out the messages of publishers
+		room.Records += room.Held
+		room.Bytes += room.HeldBytes
+	}
 	got := grant(room, want, resp.IsHalved)
 	if got.messages > 0 {
 		r.add(id, want.Shovel, reservation{got, now.Add(reservationTime)})
