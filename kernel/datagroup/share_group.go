@@ -79,6 +79,15 @@ func (g ShareGroup) count(ctx context.Context, locations []kernel.Location, touc
 	return sum, err
 }
 
+// AddScheduled tells the leader that closes the share group of n messages that were just scheduled for it. It returns a
+// mark for CloseIf.ScheduledMark, or CodeNotFound if the share group is closed or deleted.
+func (g ShareGroup) AddScheduled(ctx context.Context, n int) (mark uint64, err error) {
+	ref := g.At(g.topic.Location)
+	ref.Partitions = nil // so that CodeNotFound does not mean that partitions have moved
+	res, err := g.client.Ops(g.topic.Location).Count(ctx, &datagrouppb.CountRequest{Group: ref, Scheduled: new(uint32(n))})
+	return res.GetScheduledMark(), err
+}
+
 // CloseIf holds the conditions of Close. The zero value has none.
 type CloseIf struct {
 	Unused bool // it has no consumers
@@ -87,6 +96,8 @@ type CloseIf struct {
 	IgnoreUnacked bool
 	// MaxMessages, unless it is nil, is the most unsettled records that it may have.
 	MaxMessages *int64
+	// ScheduledMark, unless it is nil, makes the messages count that AddScheduled has reported since it returned this mark.
+	ScheduledMark *uint64
 }
 
 // Close prepares the deletion of the share group. Under a condition, a concurrent publish to the topic's first location is
@@ -119,6 +130,7 @@ func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.Close
 		IfEmpty:       when.Empty,
 		IgnoreUnacked: when.IgnoreUnacked,
 		MaxMessages:   when.MaxMessages,
+		ScheduledMark: when.ScheduledMark,
 	})
 	if err != nil || res.InUse || res.NotEmpty {
 		return res, err

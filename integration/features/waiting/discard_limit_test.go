@@ -70,9 +70,16 @@ func TestDiscardLimitCoversEveryState(t *testing.T) {
 
 // publishUntilUnroutable publishes mandatory messages one by one, until one is returned or refused, or stop is closed. It
 // returns how many were confirmed before that.
-func publishUntilUnroutable(t *testing.T, ch *amqp.Channel, returns <-chan amqp.Return, queue string, stop <-chan struct{}) int {
+func publishUntilUnroutable(
+	t *testing.T,
+	ch *amqp.Channel,
+	returns <-chan amqp.Return,
+	queue string,
+	headers amqp.Table,
+	stop <-chan struct{},
+) int {
 	for confirmed := 0; ; confirmed++ {
-		confirm, err := ch.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{})
+		confirm, err := ch.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{Headers: headers})
 		harness.Must(t, err)
 		if !confirm.Wait() {
 			return confirmed
@@ -97,10 +104,15 @@ func TestPublishBesideADeletionIsCountedOrUnroutable(t *testing.T) {
 		harness.Must(t, ch.Confirm(false))
 		returns := ch.NotifyReturn(make(chan amqp.Return, 1))
 
-		for i := range 60 {
+		for i := range 120 {
 			condition := []string{"max_discard=0", "if-empty=true", "max_discard=100000"}[i%3]
 			queue := fmt.Sprint("jobs", i)
-			s.declare(queue, nil)
+			var arguments, headers amqp.Table
+			if isScheduled := i%2 == 1; isScheduled {
+				arguments = amqp.Table{"x-queue-type": "quorum"}
+				headers = amqp.Table{"x-opt-delivery-time": time.Now().Add(time.Hour).UnixMilli()}
+			}
+			s.declare(queue, arguments)
 
 			var resp harness.Response
 			var err error
@@ -110,10 +122,10 @@ func TestPublishBesideADeletionIsCountedOrUnroutable(t *testing.T) {
 				defer close(answered)
 				resp, err = s.node.API().Send(http.MethodDelete, "queues/%2F/"+queue+"?"+condition, nil)
 			})
-			for range i / 2 { // round trips, which vary how the two meet
+			for range i / 4 { // round trips, which vary how the two meet
 				harness.Must(t, ch.Qos(0, 0, false))
 			}
-			confirmed := publishUntilUnroutable(t, ch, returns, queue, answered)
+			confirmed := publishUntilUnroutable(t, ch, returns, queue, headers, answered)
 			deleting.Wait()
 			harness.Must(t, err)
 
@@ -121,6 +133,40 @@ func TestPublishBesideADeletionIsCountedOrUnroutable(t *testing.T) {
 			isDeleted := resp.Status == http.StatusNoContent
 			if (isDeleted && confirmed > counted) || (!isDeleted && i%3 == 2) {
 				t.Errorf("%s: got status %d, %d confirmed messages and %d counted", condition, resp.Status, confirmed, counted)
+			}
+		}
+	})
+}
+
+func TestCommitBesideADeletionKeepsItsChannel(t *testing.T) {
+	onOneNodeAndThree(t, func(t *testing.T, s *site) {
+		_, ch := s.cluster.Nodes[len(s.cluster.Nodes)-1].DialAMQP(t)
+		harness.Must(t, ch.Tx())
+		returns := ch.NotifyReturn(make(chan amqp.Return, 1))
+
+		for i := range 20 {
+			queue := fmt.Sprint("replies", i)
+			s.declare(queue, nil)
+			var resp harness.Response
+			var err error
+			var deleting sync.WaitGroup
+			deleting.Go(func() {
+				resp, err = s.node.API().Send(http.MethodDelete, "queues/%2F/"+queue+"?max_discard=1000000", nil)
+			})
+
+			commits := 0
+			for ; len(returns) == 0; commits++ {
+				harness.Must(t, ch.Publish("", queue, true, false, amqp.Publishing{Body: []byte(queue)}))
+				harness.Must(t, ch.TxCommit())
+			}
+			deleting.Wait()
+			harness.Must(t, err)
+
+			if got := string((<-returns).Body); got != queue {
+				t.Errorf("got the body %q back, want %q", got, queue)
+			}
+			if counted, _ := strconv.Atoi(resp.Header.Get("X-Discarded")); counted < commits-1 {
+				t.Errorf("got %d discarded messages, want the %d that were not returned", counted, commits-1)
 			}
 		}
 	})

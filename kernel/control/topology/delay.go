@@ -66,7 +66,12 @@ func (s *Service) DiscardDelayed(name string) error {
 // delayTopicOf returns the tenant's delay topic, or false if no message can be scheduled for g.
 func delayTopicOf(tenant *metacache.Tenant, g shareGroup) (*routing.Topic, bool) {
 	t, ok := tenant.Table().Topic(kernel.Delay, routing.DelayTopic)
-	return t, ok && g.Address.IsOwn() && metacache.QueueType(g.topic, g.ShareGroup) == kernel.Quorum
+	return t, ok && takesScheduled(g)
+}
+
+// takesScheduled reports whether messages can be scheduled for a share group.
+func takesScheduled(g shareGroup) bool {
+	return g.Address.IsOwn() && metacache.QueueType(g.topic, g.ShareGroup) == kernel.Quorum
 }
 
 // purgeScheduled makes the delay service discard the messages that wait for a queue now.

@@ -166,6 +166,15 @@ func (c *Client) closeQueue(
 		return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' %s", name, c.tenant.Name(), reason)
 	}
 
+	isLimited := when.Empty || when.MaxMessages != nil
+	if isLimited && takesScheduled(g) {
+		mark, err := c.s.ops(g).AddScheduled(ctx, 0)
+		if err != nil {
+			return n, closedIfMissing(err)
+		}
+		when.ScheduledMark = &mark
+	}
+
 	switch {
 	case when.Empty:
 		if n.Scheduled, err = c.scheduledAtMost(ctx, g, 0); err == nil && n.Scheduled > 0 {
@@ -192,6 +201,7 @@ func (c *Client) closeQueue(
 	}
 
 	n.Ready, n.Held = resp.Counts.GetReady(), resp.Counts.GetHeld()
+	n.Scheduled += int64(resp.Scheduled)
 	return n, nil
 }
 

@@ -207,9 +207,11 @@ func (x *SyncRequest) GetRevision() uint64 {
 }
 
 type CountRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Touch         bool                   `protobuf:"varint,2,opt,name=touch,proto3" json:"touch,omitempty"` // restart the countdown of x-expires
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Touch bool                   `protobuf:"varint,2,opt,name=touch,proto3" json:"touch,omitempty"` // restart the countdown of x-expires
+	// The number of messages that were just scheduled for the queue. If it is present, the response has only scheduled_mark.
+	Scheduled     *uint32 `protobuf:"varint,3,opt,name=scheduled,proto3,oneof" json:"scheduled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -258,6 +260,13 @@ func (x *CountRequest) GetTouch() bool {
 	return false
 }
 
+func (x *CountRequest) GetScheduled() uint32 {
+	if x != nil && x.Scheduled != nil {
+		return *x.Scheduled
+	}
+	return 0
+}
+
 // Counts describes a share group. A stream has its length as ready, and its readers as consumers.
 type Counts struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -265,6 +274,7 @@ type Counts struct {
 	Held           int64                  `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"`                                             // delivered and not settled
 	Consumers      int32                  `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"`                                   // without pull consumers
 	NeedsOneLeader bool                   `protobuf:"varint,4,opt,name=needs_one_leader,json=needsOneLeader,proto3" json:"needs_one_leader,omitempty"` // a consumer is exclusive or replays the log
+	ScheduledMark  uint64                 `protobuf:"fixed64,5,opt,name=scheduled_mark,json=scheduledMark,proto3" json:"scheduled_mark,omitempty"`     // starts at a random value in each term, and grows by CountRequest.scheduled
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -325,6 +335,13 @@ func (x *Counts) GetNeedsOneLeader() bool {
 		return x.NeedsOneLeader
 	}
 	return false
+}
+
+func (x *Counts) GetScheduledMark() uint64 {
+	if x != nil {
+		return x.ScheduledMark
+	}
+	return 0
 }
 
 type CountConsumersRequest struct {
@@ -420,8 +437,9 @@ type CloseRequest struct {
 	Group         *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	IfUnused      bool                   `protobuf:"varint,2,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
 	IfEmpty       bool                   `protobuf:"varint,3,opt,name=if_empty,json=ifEmpty,proto3" json:"if_empty,omitempty"`
-	IgnoreUnacked bool                   `protobuf:"varint,4,opt,name=ignore_unacked,json=ignoreUnacked,proto3" json:"ignore_unacked,omitempty"` // if_empty disregards the records that consumers hold
-	MaxMessages   *int64                 `protobuf:"varint,5,opt,name=max_messages,json=maxMessages,proto3,oneof" json:"max_messages,omitempty"` // the condition that no more are unsettled; a release of cluster version 2 ignores it
+	IgnoreUnacked bool                   `protobuf:"varint,4,opt,name=ignore_unacked,json=ignoreUnacked,proto3" json:"ignore_unacked,omitempty"`        // if_empty disregards the records that consumers hold
+	MaxMessages   *int64                 `protobuf:"varint,5,opt,name=max_messages,json=maxMessages,proto3,oneof" json:"max_messages,omitempty"`        // the condition that no more are unsettled; a release of cluster version 2 ignores it
+	ScheduledMark *uint64                `protobuf:"fixed64,6,opt,name=scheduled_mark,json=scheduledMark,proto3,oneof" json:"scheduled_mark,omitempty"` // the messages scheduled since this mark count for if_empty and max_messages
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -491,11 +509,19 @@ func (x *CloseRequest) GetMaxMessages() int64 {
 	return 0
 }
 
+func (x *CloseRequest) GetScheduledMark() uint64 {
+	if x != nil && x.ScheduledMark != nil {
+		return *x.ScheduledMark
+	}
+	return 0
+}
+
 type CloseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Counts        *Counts                `protobuf:"bytes,1,opt,name=counts,proto3" json:"counts,omitempty"`
 	InUse         bool                   `protobuf:"varint,2,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`          // if_unused does not hold
 	NotEmpty      bool                   `protobuf:"varint,3,opt,name=not_empty,json=notEmpty,proto3" json:"not_empty,omitempty"` // if_empty or max_messages does not hold
+	Scheduled     uint64                 `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`               // since CloseRequest.scheduled_mark
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,6 +575,13 @@ func (x *CloseResponse) GetNotEmpty() bool {
 		return x.NotEmpty
 	}
 	return false
+}
+
+func (x *CloseResponse) GetScheduled() uint64 {
+	if x != nil {
+		return x.Scheduled
+	}
+	return 0
 }
 
 type PurgeRequest struct {
@@ -2532,30 +2565,37 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x05R\x05index\"A\n" +
 	"\vSyncRequest\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"Y\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x8a\x01\n" +
 	"\fCountRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x14\n" +
-	"\x05touch\x18\x02 \x01(\bR\x05touch\"z\n" +
+	"\x05touch\x18\x02 \x01(\bR\x05touch\x12!\n" +
+	"\tscheduled\x18\x03 \x01(\rH\x00R\tscheduled\x88\x01\x01B\f\n" +
+	"\n" +
+	"_scheduled\"\xa1\x01\n" +
 	"\x06Counts\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x03R\x05ready\x12\x12\n" +
 	"\x04held\x18\x02 \x01(\x03R\x04held\x12\x1c\n" +
 	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\x12(\n" +
-	"\x10needs_one_leader\x18\x04 \x01(\bR\x0eneedsOneLeader\"N\n" +
+	"\x10needs_one_leader\x18\x04 \x01(\bR\x0eneedsOneLeader\x12%\n" +
+	"\x0escheduled_mark\x18\x05 \x01(\x06R\rscheduledMark\"N\n" +
 	"\x15CountConsumersRequest\x125\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1d.trivium.datagroup.ShareGroupR\x06groups\"6\n" +
 	"\x16CountConsumersResponse\x12\x1c\n" +
-	"\tconsumers\x18\x01 \x03(\x05R\tconsumers\"\xdb\x01\n" +
+	"\tconsumers\x18\x01 \x03(\x05R\tconsumers\"\x9a\x02\n" +
 	"\fCloseRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x1b\n" +
 	"\tif_unused\x18\x02 \x01(\bR\bifUnused\x12\x19\n" +
 	"\bif_empty\x18\x03 \x01(\bR\aifEmpty\x12%\n" +
 	"\x0eignore_unacked\x18\x04 \x01(\bR\rignoreUnacked\x12&\n" +
-	"\fmax_messages\x18\x05 \x01(\x03H\x00R\vmaxMessages\x88\x01\x01B\x0f\n" +
-	"\r_max_messages\"v\n" +
+	"\fmax_messages\x18\x05 \x01(\x03H\x00R\vmaxMessages\x88\x01\x01\x12*\n" +
+	"\x0escheduled_mark\x18\x06 \x01(\x06H\x01R\rscheduledMark\x88\x01\x01B\x0f\n" +
+	"\r_max_messagesB\x11\n" +
+	"\x0f_scheduled_mark\"\x94\x01\n" +
 	"\rCloseResponse\x121\n" +
 	"\x06counts\x18\x01 \x01(\v2\x19.trivium.datagroup.CountsR\x06counts\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1b\n" +
-	"\tnot_empty\x18\x03 \x01(\bR\bnotEmpty\"\xf8\x01\n" +
+	"\tnot_empty\x18\x03 \x01(\bR\bnotEmpty\x12\x1c\n" +
+	"\tscheduled\x18\x04 \x01(\x04R\tscheduled\"\xf8\x01\n" +
 	"\fPurgeRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12@\n" +
 	"\x05below\x18\x02 \x03(\v2*.trivium.datagroup.PurgeRequest.BelowEntryR\x05below\x12&\n" +
@@ -2885,6 +2925,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_init() {
 	if File_kernel_datagroup_datagrouppb_group_proto != nil {
 		return
 	}
+	file_kernel_datagroup_datagrouppb_group_proto_msgTypes[3].OneofWrappers = []any{}
 	file_kernel_datagroup_datagrouppb_group_proto_msgTypes[7].OneofWrappers = []any{}
 	file_kernel_datagroup_datagrouppb_group_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}

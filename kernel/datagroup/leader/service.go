@@ -69,7 +69,13 @@ func (s service) Count(ctx context.Context, req *datagrouppb.CountRequest) (*dat
 	if req.Touch {
 		l.touch(g)
 	}
+	g.scheduledMark += uint64(req.GetScheduled())
+	mark := g.scheduledMark
 	l.mu.Unlock()
+
+	if req.Scheduled != nil {
+		return &datagrouppb.Counts{ScheduledMark: mark}, l.store.Ready()
+	}
 	return l.count(g), l.store.Ready()
 }
 

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,8 @@ type shareGroup struct {
 	readers   map[*replayReader]struct{}
 	active    int // consumers that neither pull nor have stopped
 	idleState
+
+	scheduledMark uint64 // see datagrouppb.Counts
 
 	entering sync.RWMutex // see enterAndLog; taken before Leader.mu
 	logging  sync.RWMutex // held while the holders are logged; taken after entering
@@ -114,6 +117,7 @@ func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
 		g = &shareGroup{id: info.ID, topic: topic, addr: info.Spec.Address, created: info.Revision, dropped: make(chan struct{})}
 		now := l.host.cfg.Now()
 		g.marks = info.Marks
+		g.scheduledMark = rand.Uint64()
 		g.lastUse = now
 		g.joinBy = now.Add(l.host.cfg.RejoinWait)
 		if info.Revision <= l.inherited || info.Marks&store.MarkConsumed != 0 {

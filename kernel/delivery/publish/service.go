@@ -71,6 +71,8 @@ type Service struct {
 	sporadic  sporadicRates
 	unrouted  unroutedExample
 
+	scheduleReports scheduleReports
+
 	denials *users.DenialLog
 }
 
