@@ -41,10 +41,19 @@ type largeRead struct {
 	err    error
 }
 
+func (r *largeRead) isDone() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // largeReads lets the subscribers of a node share the reads of large messages. Without it, a firmware image would come
 // from the leader once for each device. It is safe for concurrent use.
 type largeReads struct {
-	limit int64 // bytes; the newest read is kept even if it is larger
+	limit int64 // bytes; running reads and the newest one are kept even beyond it
 
 	mu    sync.Mutex
 	reads []*largeRead // the least recently used first
@@ -63,9 +72,12 @@ func (l *largeReads) get(key largeKey, size int64, fill func(*largeRead)) *large
 		return r
 	}
 
-	for len(l.reads) > 0 && l.bytes+size > l.limit {
-		l.removeLocked(l.reads[0])
+	for _, old := range slices.Clone(l.reads) {
+		if l.bytes+size > l.limit && old.isDone() { // a running read has its memory anyway, and would be repeated
+			l.removeLocked(old)
+		}
 	}
+
 	r := &largeRead{key: key, size: size, done: make(chan struct{})}
 	r.idle = time.AfterFunc(largeIdleTime, func() { l.remove(r) })
 	l.reads = append(l.reads, r)
