@@ -21,16 +21,28 @@ import (
 // overdraft. A tenant's overdraft is granted when waiting would free nothing, and the pool's whenever the pool is within
 // its size. The reservation keeps the overdraft until the limit holds again.
 //
+// A slow client can keep a large message in the pool for minutes, so messages up to mediumMessage have two more ways. One
+// at a time may pass its tenant's charges while the pool has room. And one at a time may pass a full pool, if its tenant
+// holds little.
+//
 // These invariants hold:
 //
 //   - A pool holds at most its size plus one message. Charges that replace a reservation do not change that. While
-//     charges keep a pool above its size, one request (see ReserveRequest) may exceed it too.
+//     charges keep a pool above its size, one request (see ReserveRequest) may exceed it too. Medium messages may
+//     add a quarter of its size.
 //   - The reservation that has the pool's overdraft never waits, so the queue moves unless a client stops sending. Such
 //     a client is evicted under the rule of Patience.
 //   - Reservations are granted in the order of their turns, except that a tenant at its limit delays no other tenant.
 
 // SmallMessage is the largest size, in bytes, that never waits behind larger ones.
 const SmallMessage = 128 << 10
+
+const (
+	// mediumMessage is the largest size, in bytes, that may pass slow holders. It covers the batches of Kafka clients.
+	mediumMessage = 2 << 20
+	// largestMessage is what the pool's overdraft is expected to add at most, in bytes.
+	largestMessage = 16 << 20
+)
 
 // Budget is a node's memory for one kind of payload. It is safe for concurrent use.
 type Budget struct{ large, small budgetPool }
@@ -75,6 +87,7 @@ type budgetPool struct {
 
 	overdraft        *Reservation
 	requestOverdraft *Reservation
+	mediumOverdraft  *Reservation
 	sweeping         bool // a timer will call sweep
 	starvedShares    int  // shares that have waited for the pool for Patience
 }
@@ -138,7 +151,9 @@ func (s *share) allows(r *Reservation) bool {
 	if s.overdraft == r || r.missing() <= room {
 		return true
 	}
-	othersWillRelease := s.active > 0 || (s.charges > 0 && room < 0)
+
+	passesCharges := r.size <= mediumMessage && s.pool.used+r.missing() <= s.pool.size-s.pool.size/8
+	othersWillRelease := s.active > 0 || (s.charges > 0 && room < 0 && !passesCharges)
 	return s.overdraft == nil && !othersWillRelease
 }
 
@@ -158,15 +173,16 @@ func (s *share) starvesOtherTenant() bool {
 // grant activates the waiting reservations that fit, in turn. changed is the share whose use has changed.
 func (p *budgetPool) grant(changed *share) {
 	if p.used <= p.size {
-		p.overdraft, p.requestOverdraft = nil, nil
+		p.overdraft, p.requestOverdraft, p.mediumOverdraft = nil, nil, nil
 	}
 	changed.endOverdraftIfWithinLimit()
 
 	p.isFull = false
-	for r := p.next(false); r != nil; r = p.next(false) {
+	for r := p.next(anyWaiter); r != nil; r = p.next(anyWaiter) {
 		if !p.admit(r) {
 			p.isFull = true
 			p.grantRequestOverdraft()
+			p.grantMediumOverdraft()
 			break
 		}
 		r.activate()
@@ -186,18 +202,20 @@ func (s *share) endOverdraftIfWithinLimit() {
 	}
 }
 
-// next returns the waiter with the earliest turn among those that their tenants' limits allow, or nil.
-func (p *budgetPool) next(onlyRequests bool) (next *Reservation) {
+// next returns the waiter with the earliest turn among the eligible ones that their tenants' limits allow, or nil.
+func (p *budgetPool) next(isEligible func(*Reservation) bool) (next *Reservation) {
 	for s := range p.queued {
 		s.endOverdraftIfWithinLimit()
 		r := s.first()
 		isEarlier := next == nil || r.turn.Before(next.turn)
-		if isEarlier && (s.forRequests || !onlyRequests) && s.allows(r) {
+		if isEarlier && isEligible(r) && s.allows(r) {
 			next = r
 		}
 	}
 	return next
 }
+
+func anyWaiter(*Reservation) bool { return true }
 
 // admit reports whether the pool has room for r, and gives it the overdraft if it needs that.
 func (p *budgetPool) admit(r *Reservation) bool {
@@ -217,8 +235,22 @@ func (p *budgetPool) grantRequestOverdraft() {
 	if p.charges == 0 || p.requestOverdraft != nil {
 		return
 	}
-	if r := p.next(true); r != nil {
+	if r := p.next(func(r *Reservation) bool { return r.isRequest }); r != nil {
 		p.requestOverdraft = r
+		r.activate()
+	}
+}
+
+// grantMediumOverdraft lets one message of a tenant that holds little pass the other tenants that fill the pool.
+func (p *budgetPool) grantMediumOverdraft() {
+	if p.mediumOverdraft != nil {
+		return
+	}
+
+	room := p.size + largestMessage + p.size/4 - p.used
+	isEligible := func(r *Reservation) bool { return r.missing() <= min(room, mediumMessage-r.share.used) }
+	if r := p.next(isEligible); r != nil {
+		p.mediumOverdraft = r
 		r.activate()
 	}
 }

@@ -36,8 +36,8 @@ func TestUploadsOfManyTenantsStayWithinTheBudget(t *testing.T) {
 
 			for begin := time.Now(); done.Load() < clients; time.Sleep(time.Second / 10) {
 				synctest.Wait()
-				if used := in.Used(); used > size+largest || time.Since(begin) > time.Hour {
-					t.Fatalf("seed %d: got %d bytes in use after %v, want progress within the budget and one message",
+				if used := in.Used(); used > size+largest+size/4 || time.Since(begin) > time.Hour {
+					t.Fatalf("seed %d: got %d bytes in use after %v, want progress within the budget and its overdrafts",
 						seed, used, time.Since(begin))
 				}
 			}
@@ -99,17 +99,70 @@ func TestHeldPublishesStopOnlyLargePublishes(t *testing.T) {
 		held.Add(40 * mib)
 		publish, small, request := in.Reserve(ledger.Of("b"), nil), in.Reserve(a, nil), in.ReserveRequest(a, nil)
 
-		got := [...]bool{publish.Allocate(mib, mib), small.Allocate(SmallMessage, SmallMessage), request.Allocate(mib, mib)}
+		got := [...]bool{publish.Allocate(3*mib, 3*mib), small.Allocate(SmallMessage, SmallMessage), request.Allocate(3*mib, 3*mib)}
 
 		if want := [...]bool{false, true, true}; got != want || in.Waiting() != 40*mib {
 			t.Errorf("got %v granted and %d bytes waiting, want %v and the held ones", got, in.Waiting(), want)
 		}
 		held.Set(0)
-		if !publish.Allocate(mib, mib) {
+		if !publish.Allocate(3*mib, 3*mib) {
 			t.Error("the publish still waits after the held ones have gone")
 		}
 		time.Sleep(sweepInterval)
 	})
+}
+
+func TestMediumMessagesPassSlowUploadsOfOtherTenants(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		in, ledger := NewInput(32*mib), NewLedger()
+		all := background(t)
+		for i := range 10 {
+			all.Go(func() { newUploader().upload(t, in, ledger.Of(fmt.Sprint(i)), 15*mib, 15*mib, mib) })
+		}
+
+		for range 20 {
+			time.Sleep(5 * time.Second)
+			begin := time.Now()
+			newUploader().upload(t, in, ledger.Of("other"), mediumMessage, mediumMessage, 1000*mib)
+			if took := time.Since(begin); took > time.Second {
+				t.Errorf("the upload of another tenant took %v, want no wait", took)
+			}
+		}
+	})
+}
+
+func TestMediumMessagesPassChargesWithinBounds(t *testing.T) {
+	// Each case keeps every granted message as a charge, as an alarm or a stalled reader does.
+	for name, c := range map[string]struct {
+		held       int
+		tenant     func(i int) string
+		wantPassed int
+	}{
+		"same tenant":  {20 * mib, func(int) string { return "slow" }, 8},
+		"other tenant": {45 * mib, func(int) string { return "other" }, 1},
+		"many tenants": {45 * mib, func(i int) string { return fmt.Sprint(i) }, 11},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b, ledger := NewBudget(32*mib, mib), NewLedger()
+			b.Charge(ledger.Of("slow")).Add(c.held)
+
+			passed := 0
+			for i := range 100 {
+				a := ledger.Of(c.tenant(i))
+				r := b.Reserve(a, nil)
+				if r.Allocate(mib, mib) {
+					b.Charge(a).Add(mib)
+					passed++
+				}
+				r.Release()
+			}
+
+			if passed != c.wantPassed {
+				t.Errorf("%s: got %d messages of 1 MiB, want %d", name, passed, c.wantPassed)
+			}
+			time.Sleep(sweepInterval)
+		})
+	}
 }
 
 func TestReservationKeepsItsPlaceWhileItStepsAside(t *testing.T) {
@@ -175,10 +228,24 @@ func TestLargeOutputOfManyTenantsKeepsToTheNodeLimit(t *testing.T) {
 		}
 	}
 
-	if granted != 5 {
-		t.Errorf("got %d messages of 15 MiB, want the 5 that pass 64 MiB", granted)
+	if granted != 6 {
+		t.Errorf("got %d messages of 15 MiB, want the 6 that pass 64 MiB and a third", granted)
 	}
 	if !pool.Of(ledger.Of("small")).Reserve(SmallMessage, 0) {
 		t.Error("a small message was refused")
+	}
+}
+
+func TestOneTenantCannotUseUpTheNodeLimit(t *testing.T) {
+	node, ledger := &NodeLimit{Bytes: 64 * mib}, NewLedger()
+	amqp, mqtt := &Pool{Limit: 32 * mib, Node: node}, &Pool{Limit: 32 * mib, Node: node}
+	for range 10 {
+		amqp.Of(ledger.Of("slow")).Reserve(16*mib, 16*mib)
+		mqtt.Of(ledger.Of("slow")).Reserve(16*mib, 16*mib)
+	}
+
+	other := mqtt.Of(ledger.Of("other"))
+	if !other.CanReserve(16*mib, 0) || !other.Reserve(16*mib, 0) {
+		t.Errorf("another tenant's message was refused with %d bytes in use", node.used.Load())
 	}
 }

@@ -21,7 +21,8 @@ func (p *Pool) Of(a *Account) *Buffer {
 // NodeLimit bounds the sum of buffers. Without it, each tenant could exceed its own limit by one large message. It is safe
 // for concurrent use, and must not be copied. A nil NodeLimit allows everything.
 type NodeLimit struct {
-	// Bytes is the sum above which nothing larger than minBuffer is reserved.
+	// Bytes is the sum above which nothing larger than minBuffer is reserved. A buffer that holds at most an eighth of
+	// it may go on for another third, so that the slow clients of one tenant cannot stop the other tenants.
 	Bytes int64
 
 	used   atomic.Int64
@@ -36,9 +37,15 @@ func (l *NodeLimit) add(n int64) {
 	}
 }
 
-// reserve adds n bytes unless they are large and the limit is exceeded, and reports whether it did.
-func (l *NodeLimit) reserve(n int64) bool {
-	if l == nil || l.used.Add(n)-n <= l.Bytes || n <= minBuffer {
+// allows reports whether a buffer that holds own bytes may add n while all buffers hold used.
+func (l *NodeLimit) allows(n, own, used int64) bool {
+	holdsLittle := own <= l.Bytes/8
+	return n <= minBuffer || used <= l.Bytes || (holdsLittle && used-l.Bytes <= l.Bytes/3)
+}
+
+// reserve adds n bytes for a buffer that holds own bytes if the limit allows that, and reports whether it did.
+func (l *NodeLimit) reserve(n, own int64) bool {
+	if l == nil || l.allows(n, own, l.used.Add(n)-n) {
 		return true
 	}
 	l.used.Add(-n)
@@ -75,9 +82,18 @@ func (b *Buffer) Used() int64 {
 // Over reports whether the budget is used up.
 func (b *Buffer) Over() bool { return b != nil && b.used.Load() > b.limit() }
 
+// IsScarce reports whether the budget is used up, or that of the node.
+func (b *Buffer) IsScarce() bool { return b != nil && (b.Over() || b.node.isFull()) }
+
 // CanReserve reports whether Reserve would succeed.
 func (b *Buffer) CanReserve(n, over int) bool {
-	return b == nil || (b.used.Load() <= b.limit()+int64(over) && (n <= minBuffer || !b.node.isFull()))
+	if b == nil {
+		return true
+	}
+
+	used := b.used.Load()
+	nodeAllows := b.node == nil || b.node.allows(int64(n), used, b.node.used.Load())
+	return nodeAllows && used <= b.limit()+int64(over)
 }
 
 // Reserve reserves n bytes if usage is at most over bytes above the limit, and the NodeLimit allows them. Usage can
@@ -86,7 +102,7 @@ func (b *Buffer) Reserve(n, over int) bool {
 	if b == nil {
 		return true
 	}
-	if !b.node.reserve(int64(n)) {
+	if !b.node.reserve(int64(n), b.used.Load()) {
 		return false
 	}
 

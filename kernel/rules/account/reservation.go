@@ -88,7 +88,7 @@ func (r *Reservation) Allocate(size, n int) bool {
 	r.size = int64(size)
 
 	switch {
-	case r.active && r.size <= r.charged, p.overdraft == r, p.requestOverdraft == r:
+	case r.active && r.size <= r.charged, p.overdraft == r, p.requestOverdraft == r, p.mediumOverdraft == r:
 		r.dequeue()
 		r.setActive(true)
 	case int64(n) <= r.allocated:
@@ -182,7 +182,7 @@ func (r *Reservation) withdraw() {
 	r.dequeue()
 	delete(p.holders, r)
 
-	for _, overdraft := range [...]**Reservation{&s.overdraft, &p.overdraft, &p.requestOverdraft} {
+	for _, overdraft := range [...]**Reservation{&s.overdraft, &p.overdraft, &p.requestOverdraft, &p.mediumOverdraft} {
 		if *overdraft == r {
 			*overdraft = nil
 		}
