@@ -100,6 +100,7 @@ var kafkaStates = []state{
 	consumerGroup("consumer", kgo.ServerSideBalancer()),
 	{"commit with a retention", version.V3, func(c *clients) {
 		c.createTopic("kept", 1)
+		c.produce(c.producer(), "kept", "k=v")
 		req := kmsg.NewPtrOffsetCommitRequest()
 		req.RetentionTimeMillis = 1 << 50
 		req.Topics = []kmsg.OffsetCommitRequestTopic{{
