@@ -85,7 +85,7 @@ func TestConformRefusesWhatOnlyOurDecodersRead(t *testing.T) {
 	block := append(binary.LittleEndian.AppendUint32(nil, uint32(len(records))|lz4Uncompressed), records...)
 	skippable := []byte("\x50\x2a\x4d\x18\x00\x00\x00\x00")
 	long := build(t, Record{Value: bytes.Repeat([]byte("abc"), 100)})
-	extended := s2.Encode(nil, long[HeaderSize:])
+	extended := s2.Encode(nil, long[HeaderSize:]) //nolint:staticcheck // producers still write this format
 	framed := append(binary.BigEndian.AppendUint32(xerialFrame(nil, 1), uint32(len(extended))), extended...)
 
 	for name, sent := range map[string][]byte{
