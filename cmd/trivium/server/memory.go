@@ -49,7 +49,7 @@ func availableMemory(root fs.FS) int64 {
 	}
 
 	for line := range lines(root, "proc/self/cgroup") {
-		f := strings.SplitN(line, ":", 3) // cgroups(7): number:controllers:path
+		f := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3) // cgroups(7): number:controllers:path
 		if len(f) != 3 {
 			continue
 		}
