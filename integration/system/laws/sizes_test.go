@@ -13,10 +13,12 @@ import (
 const largestPadding = kernel.MaxPayload - 4096
 
 // noise is text that hardly compresses. It cannot be bytes, because one route of the HTTP API takes it in JSON.
+// It has no digits, so that the filter of a shovel matches only the ID.
 var noise = sync.OnceValue(func() string {
 	random := make([]byte, largestPadding)
 	rand.Read(random)
-	return base64.StdEncoding.EncodeToString(random)[:largestPadding]
+	withoutDigits := base64.NewEncoding("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz+/-_.,:;!?()")
+	return withoutDigits.EncodeToString(random)[:largestPadding]
 })
 
 // paddingOf returns what follows the ID in a body. It begins with padding, and compresses well if its size is even.
