@@ -13,7 +13,7 @@ import (
 // redriveTarget sends each message of a redrive to its queue, or to the target of its origin. It implements
 // ConcurrentTarget.
 type redriveTarget struct {
-	// ctx is that of the shovel. The context of Send outlasts a stop, so a target that is opened with it would not notice one.
+	// ctx is that of the shovel. A stop does not cancel the context of Send, so a target opened with that would miss it.
 	ctx         context.Context
 	s           *Service
 	redrive     *Spec
