@@ -17,7 +17,7 @@ import (
 const catchUpWait = 3 * time.Second
 
 // Drain marks a node as ineligible for leadership. The node keeps its replicas. Without force,
-// it fails with CodePrecondition if stopping the node would cost a group its quorum.
+// it fails with CodePrecondition if stopping the node would cost a group its quorum, or if all other nodes are drained.
 func (mgr *Manager) Drain(ctx context.Context, node string, force bool) error {
 	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte(node), Force: force})
 	return err
@@ -45,11 +45,20 @@ func (mgr *Manager) drain(ctx context.Context, op *clusterpb.Operation) error {
 		if err := mgr.awaitStoppable(ctx, m); err != nil {
 			return err
 		}
+		if !hasSuccessor(mgr.view().nodes, m) {
+			return kernel.Errorf(kernel.CodePrecondition, "node", node,
+				"no node can take over from node %s: all other nodes are drained; use --force to drain it anyway", node)
+		}
 	}
 
 	_, err := c.Do(ctx, catalog.DrainNode{ID: node, Draining: !op.Undo})
 	mgr.wakeReconciler()
 	return err
+}
+
+// hasSuccessor reports whether another of the nodes may lead in place of m.
+func hasSuccessor(nodes []*catalog.Node, m *catalog.Node) bool {
+	return slices.ContainsFunc(nodes, func(n *catalog.Node) bool { return n.ID != m.ID && !n.Draining && !n.Leaving })
 }
 
 // awaitStoppable polls the members for up to catchUpWait until no group needs the node.

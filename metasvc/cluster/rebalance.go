@@ -28,6 +28,7 @@ func (mgr *Manager) PreviewRebalance(ctx context.Context) (steps []kernel.Rebala
 		return nil, "", err
 	}
 
+	obstacle := v.obstacle(p) // first, because the preview applies its steps to p
 	failed := mgr.prepare(ctx, v, p)
 	for _, g := range p.Groups {
 		g.Stalled = g.Splitting
@@ -35,7 +36,7 @@ func (mgr *Manager) PreviewRebalance(ctx context.Context) (steps []kernel.Rebala
 	for _, c := range p.Preview(maxPreview, storedRun(v.state).Phase) {
 		steps = append(steps, v.named(c.RebalanceStep))
 	}
-	return steps, cmp.Or(p.Held, v.obstacle(p)), *failed
+	return steps, cmp.Or(p.Held, obstacle), *failed
 }
 
 // awaitPlanner returns a current view and its planner once all nodes are up and all groups meet a

@@ -227,9 +227,9 @@ func clusterDrain(a *command.App) *cobra.Command {
 		"pause briefly.\n" +
 		"\n" +
 		"The drain is refused if stopping the node would leave a Raft group without a majority of voters\n" +
-		"that are reachable and caught up."
+		"that are reachable and caught up, or if all other nodes are drained."
 
-	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if a Raft group needs it for its quorum")
+	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if a Raft group needs it for its quorum, or no node can take over")
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node leads no Raft group and other nodes have taken over")
 	cmd.Flags().BoolVar(&undo, "undo", false, "allow the node to become leader again")
 	return cmd
