@@ -90,6 +90,7 @@ func (s *Service) Write(ctx context.Context, request Request) (Report, error) {
 // acquired the lock.
 func (s *Service) writeBucket(ctx, recording context.Context, request Request) (Report, error) {
 	request.checkLock = s.lock.check
+	request.Full = request.Full || s.Damage().NeedsFull
 	report, err := s.cfg.Write(ctx, request)
 	failure := err
 	var stored *Report
@@ -98,6 +99,9 @@ func (s *Service) writeBucket(ctx, recording context.Context, request Request) (
 		if err := (bucket{s.cfg.Objects, s.cfg.Cluster}).prune(ctx, s.cfg.Schedule.Keep, s.lock.check); err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("the backup is complete, but older ones were not deleted: %w", err))
 			s.cfg.Logger.Error().Err(err).Msg("failed to delete old backups; the next backup tries again")
+		}
+		if err := s.reviewDamage(ctx, request, report.ID); err != nil {
+			s.cfg.Logger.Warn().Err(err).Msg("failed to check the damaged backups again; they still count as damaged")
 		}
 	}
 
@@ -247,7 +251,8 @@ func (s *Service) List(ctx context.Context) ([]Listed, error) {
 }
 
 // Verify checks the files of one of the cluster's backups in the bucket, and returns the names of the damaged files. id
-// may be Latest. Errors: CodeNotFound, CodePrecondition (invalid manifest, or no object store), CodeUnavailable.
+// may be Latest. The result is recorded; see Damage.
+// Errors: CodeNotFound, CodePrecondition (invalid manifest, or no object store), CodeUnavailable.
 func (s *Service) Verify(ctx context.Context, id string, progress func(done, total int64)) (Summary, []string, error) {
 	if s.cfg.Objects == nil {
 		return Summary{}, nil, errNoBucket
@@ -256,6 +261,7 @@ func (s *Service) Verify(ctx context.Context, id string, progress func(done, tot
 	summary, damaged, err := Verify(ctx, FromBucket(s.cfg.Objects, s.cfg.Cluster+"/"+id), progress)
 	switch {
 	case errors.Is(err, ErrNoBackup):
+		s.recordVerification(ctx, id, nil) // an operator may have deleted a damaged backup
 		err = kernel.Errorf(kernel.CodeNotFound, "backup", id, "not found")
 	case errors.Is(err, ErrBackup):
 		err = kernel.NewError(kernel.CodePrecondition, "%v", err)
@@ -264,6 +270,9 @@ func (s *Service) Verify(ctx context.Context, id string, progress func(done, tot
 	case len(damaged) > 0:
 		s.cfg.Logger.Error().Str("backup", summary.ID).Int("files", len(damaged)).
 			Msg("a backup has damaged files and cannot be restored; make a full backup")
+	}
+	if err == nil {
+		s.recordVerification(ctx, summary.ID, damaged)
 	}
 	return summary, damaged, err
 }

@@ -152,7 +152,9 @@ type Backup struct {
 	Files   int       `json:"files"`
 	Bytes   int64     `json:"bytes"`
 	Corrupt []string  `json:"corrupt_segments"`
-	Error   string    `json:"error,omitempty"` // set if the backup is incomplete, or its manifest is invalid
+	Error   string    `json:"error,omitempty"` // set if the backup is incomplete or damaged, or its manifest is invalid
+	// IsDamaged is set in a list if a verification has found that files of the backup are missing or corrupt.
+	IsDamaged bool `json:"damaged,omitempty"`
 }
 
 // BackupRun describes an attempt to write a backup to the bucket.

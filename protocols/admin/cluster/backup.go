@@ -142,9 +142,14 @@ func listBackups(c *request.Caller, _ *api.NoParameters) ([]api.Backup, error) {
 	if err != nil {
 		return nil, err
 	}
+	damage := c.Broker.Backups.Damage()
 	rows := make([]api.Backup, len(list))
 	for i, b := range list {
 		rows[i] = describeBackup(b.Summary)
+		if files := damage.Files[b.ID]; files > 0 {
+			rows[i].IsDamaged = true
+			rows[i].Error = fmt.Sprintf("missing or corrupt files: %d of %d", files, b.Files)
+		}
 		if b.Err != nil {
 			rows[i].Error = b.Err.Error()
 		}

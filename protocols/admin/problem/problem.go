@@ -67,6 +67,7 @@ const (
 	AnonymousUser   Kind = "anonymous_user"
 	PacketLimit     Kind = "packet_limit"
 	NotFinalized    Kind = "not_finalized"
+	DamagedBackup   Kind = "damaged_backup"
 	LostRecords     Kind = "lost_records"
 	Policy          Kind = "policy"
 	Binding         Kind = "binding"
@@ -92,7 +93,7 @@ const (
 var kinds = []Kind{
 	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, FewNodes, Standby, SlowDisk, CriticalZone, Clock, Certificate,
 	OpenFiles, Loopback, SharedAddress, AnonymousUser, PacketLimit, DefinitionsFile, NotFinalized,
-	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
+	Failing, LostRecords, DamagedBackup, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
 	KeptHistory, FailingMessages, FullQueue, Discards, Refusals, OvertakenGroup, UnusedGroups, Policy, Unchecked,
 }
 
@@ -223,7 +224,7 @@ func (s *Service) run(v *survey) {
 
 	checks := []func(context.Context) []Problem{
 		s.ofDefinitions, s.ofAnonymousUser, s.ofPacketLimit, s.ofDrill, s.ofUpgrade,
-		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
+		s.ofNodes, s.ofBackups, s.ofDamagedBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
 		s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 		s.ofPolicies, s.ofAttempts,
 	}
