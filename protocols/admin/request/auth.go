@@ -33,7 +33,7 @@ var (
 func (c *HTTPCaller) Login() error {
 	var u users.Account
 	var err error
-	name, password, hasPassword := c.HTTP.BasicAuth()
+	name, password, hasPassword := c.basicCredentials()
 	scheme, token, _ := strings.Cut(c.HTTP.Header.Get("Authorization"), " ")
 	switch {
 	case hasPassword:
