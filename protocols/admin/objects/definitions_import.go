@@ -102,6 +102,13 @@ func importDefinitions(c *request.HTTPCaller, req *api.ImportRequest) error {
 }
 
 func importFile(c *request.HTTPCaller, req *api.ImportRequest, f *definitions.File) error {
+	if err := f.CheckIsDefinitions(); err != nil {
+		return err
+	}
+	if f.IsEmpty() {
+		c.Warn("the file has no definitions")
+	}
+
 	var merge *api.Merge
 	if req.VHost != "" {
 		merge = f.Merge()
