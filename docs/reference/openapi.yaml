@@ -1966,6 +1966,14 @@ paths:
           in: query
           description: Only the messages that the queue has not settled.
           schema: {type: boolean}
+        - name: settled
+          in: query
+          description: Only the messages that the queue has settled.
+          schema: {type: boolean}
+        - name: Idempotency-Key
+          in: header
+          description: If the user repeats a request with the same key, the response names the shovel of the first one, and nothing is started. A key is remembered for as long as that shovel is listed.
+          schema: {type: string}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ReplaySettings'}}}}
       responses:
         "201":
@@ -2031,6 +2039,10 @@ paths:
           in: query
           description: Only the messages that the queue has not settled.
           schema: {type: boolean}
+        - name: settled
+          in: query
+          description: Only the messages that the queue has settled.
+          schema: {type: boolean}
         - name: cursor
           in: query
           description: The cursor of the previous response. Send the same conditions again.
@@ -2039,6 +2051,28 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/SearchResult'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/logs/{vhost}/{name}/states:
+    get:
+      operationId: getLogsByVhostByNameStates
+      tags: [Messages]
+      summary: Get the present states of some messages of a queue
+      description: Needs the tag management. Refuses unknown input. The response has the state for each position, as in a search. It lacks those that have none, as in a topic.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - {name: name, in: path, required: true, schema: {type: string}}
+        - name: kind
+          in: query
+          description: plain, linked or filter. By default the first of these that exists.
+          schema: {type: string}
+        - name: at
+          in: query
+          description: Up to 500 positions, each a partition and an offset, as in 0:17,2:5.
+          schema: {type: string}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {type: object, additionalProperties: {type: string}}}}
         default: {$ref: '#/components/responses/Error'}
   /api/losses:
     get:
@@ -3188,6 +3222,10 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - name: Idempotency-Key
+          in: header
+          description: If the user repeats a request with the same key, the response names the shovel of the first one, and nothing is started. A key is remembered for as long as that shovel is listed.
+          schema: {type: string}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MoveSettings'}}}}
       responses:
         "201":
@@ -3226,11 +3264,15 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
-      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MessageSelection'}}}}
+        - name: Idempotency-Key
+          in: header
+          description: If the user repeats a request with the same key, the response names the shovel of the first one, and nothing is started. A key is remembered for as long as that shovel is listed.
+          schema: {type: string}
+      requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RedriveSettings'}}}}
       responses:
         "201":
           description: Created
-          content: {application/json: {schema: {$ref: '#/components/schemas/ResourceName'}}}
+          content: {application/json: {schema: {$ref: '#/components/schemas/StartedRedrive'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/queues/{vhost}/{name}/resume:
     post:
@@ -5182,9 +5224,13 @@ components:
         bytes: {type: integer, format: int64}
         cluster: {type: string}
         corrupt_segments: {type: array, nullable: true, items: {type: string}}
+        damaged:
+          type: boolean
+          description: damaged is set in a list if a verification has found that files of the backup are missing or corrupt.
+          x-omitempty: true
         error:
           type: string
-          description: set if the backup is incomplete, or its manifest is invalid
+          description: set if the backup is incomplete or damaged, or its manifest is invalid
           x-omitempty: true
         files: {type: integer}
         id: {type: string, x-omitempty: true}
@@ -5710,6 +5756,15 @@ components:
           format: int64
           description: messages is the number that max_discard limits.
         more_dependents: {type: integer, x-omitempty: true}
+        oldest:
+          type: string
+          description: oldest is the RFC 3339 time of the oldest stored message, if a rewind is to an earlier time.
+          x-omitempty: true
+        restored:
+          type: integer
+          format: int64
+          description: restored is the number of messages that a rewind brings back, and that the group's consumers therefore get again.
+          x-omitempty: true
         uncounted:
           type: string
           description: uncounted names what is lost too, but cannot be counted, as in "any messages that are scheduled for it".
@@ -6623,7 +6678,6 @@ components:
           description: trace is a W3C traceparent or its trace ID. The traceparent header has the same trace ID.
           x-omitempty: true
         until: {type: integer, format: int64, x-omitempty: true}
-    MessageSelection: {type: object, properties: {filter: {$ref: '#/components/schemas/MessageFilter'}}}
     MessageStats:
       type: object
       properties:
@@ -7070,6 +7124,11 @@ components:
           description: all earlier offsets are acknowledged or committed
         end_offset: {type: integer, format: int64}
         lag: {type: integer, format: int64}
+        missed:
+          type: integer
+          format: int64
+          description: missed counts the offsets that were deleted before a Kafka consumer group had read them. They are not part of the lag.
+          x-omitempty: true
         no_commit:
           type: boolean
           description: no_commit is set if a Kafka consumer group has no offset here. committed_offset is then -1, and all records are lag.
@@ -7420,12 +7479,28 @@ components:
           type: boolean
           description: gives up a data group that has lost all its replicas
           x-omitempty: true
+    RedriveDestination:
+      type: object
+      properties:
+        kind:
+          type: string
+          description: queue, or shovel for the dead letters that go to the target of a shovel
+        messages: {type: integer, format: int64}
+        name: {type: string}
     RedrivePreview:
       type: object
       properties:
         dead_letters:
           type: boolean
           description: dead_letters is true if dead letters are routed to the queue, or if one of its oldest messages is a dead letter.
+    RedriveSettings:
+      type: object
+      properties:
+        dry_run:
+          type: boolean
+          description: counts the messages, and starts nothing
+          x-omitempty: true
+        filter: {$ref: '#/components/schemas/MessageFilter'}
     Relocation: {type: object, properties: {location: {type: string}}}
     RelocationSettings: {type: object, properties: {force: {type: boolean, x-omitempty: true}}}
     Removal:
@@ -7438,6 +7513,9 @@ components:
     Replay:
       type: object
       properties:
+        count:
+          description: count is absent unless the request has asked for it.
+          allOf: [{$ref: '#/components/schemas/TransferCount'}]
         name: {type: string, description: of the shovel; absent in a dry run, x-omitempty: true}
         oldest:
           type: string
@@ -7456,6 +7534,10 @@ components:
     ReplaySettings:
       type: object
       properties:
+        count:
+          type: boolean
+          description: lets a dry run count the messages, which takes up to a few seconds
+          x-omitempty: true
         dry_run:
           type: boolean
           description: checks the request, and starts nothing
@@ -7666,7 +7748,7 @@ components:
           x-omitempty: true
         filter: {type: string}
         qos: {type: integer, maximum: 4294967295, minimum: 0}
-        storage: {type: string, description: session or memory}
+        storage: {type: string, description: 'session, memory or share'}
         user: {type: string}
     RouteTest:
       type: object
@@ -7682,7 +7764,7 @@ components:
           x-omitempty: true
         nearest_subscriptions:
           type: array
-          description: nearest_subscriptions has up to five subscriptions that do not match, the most similar filter first. They are those of client_id, or else of a client whose ID is a level of the topic. It is absent if a subscription matches.
+          description: nearest_subscriptions has up to five subscriptions that do not match, the most similar filter first. They are those of client_id, or else of a client whose ID is a level of the topic, and the tenant's shared subscriptions, which have no client_id. It is absent if a subscription matches.
           items: {$ref: '#/components/schemas/RouteSubscriber'}
           x-omitempty: true
         refused:
@@ -7913,6 +7995,18 @@ components:
           description: waiting says why that state does not advance.
           x-omitempty: true
         warnings: {type: array, items: {type: string}, x-omitempty: true}
+    StartedRedrive:
+      type: object
+      properties:
+        count:
+          description: only in a dry run
+          allOf: [{$ref: '#/components/schemas/TransferCount'}]
+        name: {type: string, description: of the shovel; absent in a dry run, x-omitempty: true}
+        vhost: {type: string}
+        warning:
+          type: string
+          description: warning says that messages are left out, because they are in or behind an open Kafka transaction.
+          x-omitempty: true
     StartedTrace:
       type: object
       properties:
@@ -8278,6 +8372,30 @@ components:
             - type: object
               properties:
                 items: {type: array, items: {$ref: '#/components/schemas/Transaction'}}
+    TransferCount:
+      type: object
+      properties:
+        at_least:
+          type: boolean
+          description: at_least is set if counting has stopped after a few seconds. All numbers are then lower bounds.
+          x-omitempty: true
+        destinations:
+          type: array
+          description: destinations are the 20 places to which a redrive would return the most messages.
+          items: {$ref: '#/components/schemas/RedriveDestination'}
+          x-omitempty: true
+        messages: {type: integer, format: int64}
+        more_destinations: {type: integer, x-omitempty: true}
+        staying:
+          type: integer
+          format: int64
+          description: staying counts the further messages that meet the conditions of a redrive, but are no dead letters or are held by a consumer.
+          x-omitempty: true
+        waiting:
+          type: integer
+          format: int64
+          description: waiting is the part of a replay's messages that its source has not settled, and that its consumers therefore get anyway. It is absent unless the source is a queue or a share group.
+          x-omitempty: true
     UnlistedObject:
       type: object
       properties:
@@ -8407,10 +8525,14 @@ components:
         bytes: {type: integer, format: int64}
         cluster: {type: string}
         corrupt_segments: {type: array, nullable: true, items: {type: string}}
+        damaged:
+          type: boolean
+          description: damaged is set in a list if a verification has found that files of the backup are missing or corrupt.
+          x-omitempty: true
         damaged_files: {type: array, nullable: true, items: {type: string}}
         error:
           type: string
-          description: set if the backup is incomplete, or its manifest is invalid
+          description: set if the backup is incomplete or damaged, or its manifest is invalid
           x-omitempty: true
         files: {type: integer}
         id: {type: string, x-omitempty: true}
@@ -8428,10 +8550,14 @@ components:
         bytes: {type: integer, format: int64}
         cluster: {type: string}
         corrupt_segments: {type: array, nullable: true, items: {type: string}}
+        damaged:
+          type: boolean
+          description: damaged is set in a list if a verification has found that files of the backup are missing or corrupt.
+          x-omitempty: true
         directory: {type: string, x-omitempty: true}
         error:
           type: string
-          description: set if the backup is incomplete, or its manifest is invalid
+          description: set if the backup is incomplete or damaged, or its manifest is invalid
           x-omitempty: true
         files: {type: integer}
         id: {type: string, x-omitempty: true}

@@ -46,12 +46,12 @@ type TopicActivity struct {
 func (a *TopicActivity) describeContent(headers []kernel.Header, limit int) {
 	a.Retain, a.ContentType, a.ContentEncoding = false, "", ""
 	for _, h := range headers {
-		switch h.Key {
-		case kernel.HeaderRetain:
+		switch { // a device may spell its user properties as HTTP does
+		case h.Key == kernel.HeaderRetain:
 			a.Retain = true
-		case kernel.HeaderContentType:
+		case strings.EqualFold(h.Key, kernel.HeaderContentType):
 			a.ContentType = string(h.Value[:min(len(h.Value), limit)])
-		case kernel.HeaderContentEncoding:
+		case strings.EqualFold(h.Key, kernel.HeaderContentEncoding):
 			a.ContentEncoding = string(h.Value[:min(len(h.Value), limit)])
 		}
 	}

@@ -69,6 +69,9 @@ func (b *Browser) Read(
 // StateSettled is the state of a record that was acknowledged, rejected, expired or discarded.
 const StateSettled = string(sharegroup.RecordSettled)
 
+// StateUnacked is the state of a record that a consumer holds, or whose dead letter waits for its target.
+const StateUnacked = string(sharegroup.RecordUnacked)
+
 // States returns the sharegroup.RecordState of each offset in the group passed to Browse. It returns
 // nil if that is unknown, if there is no such group, or if it is a stream, which is never settled.
 func (b *Browser) States(ctx context.Context, partition int32, offsets []int64) []string {

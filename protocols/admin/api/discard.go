@@ -43,6 +43,10 @@ type DiscardPreview struct {
 	Fate Fate `json:"fate"`
 	// DeadLetters is the part of the messages that a rewind turns into dead letters.
 	DeadLetters int64 `json:"dead_letters,omitempty"`
+	// Restored is the number of messages that a rewind brings back, and that the group's consumers therefore get again.
+	Restored int64 `json:"restored,omitempty"`
+	// Oldest is the RFC 3339 time of the oldest stored message, if a rewind is to an earlier time.
+	Oldest string `json:"oldest,omitempty"`
 	// History is the number of further records that are deleted. They are settled, but could still be replayed.
 	History int64 `json:"history,omitempty"`
 	// Uncounted names what is lost too, but cannot be counted, as in "any messages that are scheduled for it".

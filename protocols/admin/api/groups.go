@@ -138,6 +138,8 @@ type Progress struct {
 	Lag       int64  `json:"lag"`
 	// NoCommit is set if a Kafka consumer group has no offset here. committed_offset is then -1, and all records are lag.
 	NoCommit bool `json:"no_commit,omitempty"`
+	// Missed counts the offsets that were deleted before a Kafka consumer group had read them. They are not part of the lag.
+	Missed int64 `json:"missed,omitempty"`
 }
 
 // GroupDetails is the response of GET /api/groups/{vhost}/{name}.

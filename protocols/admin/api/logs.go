@@ -33,6 +33,15 @@ var (
 		Audit:   AuditBrowse,
 	})
 
+	GetMessageStates = declare[MessageStatesRequest, map[string]string](sectionMessages, Declaration{
+		Route:       "GET /api/logs/{vhost}/{name}/states",
+		Summary:     "Get the present states of some messages of a queue",
+		Description: "The response has the state for each position, as in a search. It lacks those that have none, as in a topic.",
+		Role:        RoleManagement,
+		Tenant:      OwnTenant,
+		Audit:       NotAudited,
+	})
+
 	FindMessages = declare[FindRequest, *FindResult](sectionMessages, Declaration{
 		Route:   "GET /api/find/{vhost}",
 		Summary: "Find the copies of a message in a tenant",
@@ -81,9 +90,21 @@ type SearchRequest struct {
 	LogPath
 	MessageLimits
 	Conditions
-	ByArrival bool   `query:"by_arrival"` // since and until refer to the arrival in this log, not to the timestamp.
-	Unsettled bool   `query:"unsettled"`  // Only the messages that the queue has not settled.
-	Cursor    string `query:"cursor"`     // The cursor of the previous response. Send the same conditions again.
+	ByArrival bool `query:"by_arrival"` // since and until refer to the arrival in this log, not to the timestamp.
+	StateCondition
+	Cursor string `query:"cursor"` // The cursor of the previous response. Send the same conditions again.
+}
+
+// StateCondition selects the messages of a queue or share group by their state in it.
+type StateCondition struct {
+	Unsettled bool `query:"unsettled"` // Only the messages that the queue has not settled.
+	Settled   bool `query:"settled"`   // Only the messages that the queue has settled.
+}
+
+// MessageStatesRequest asks for the states of messages.
+type MessageStatesRequest struct {
+	LogPath
+	At string `query:"at"` // Up to 500 positions, each a partition and an offset, as in 0:17,2:5.
 }
 
 // FindRequest searches all logs of a tenant that the user may read.

@@ -25,7 +25,7 @@ var (
 		Audit:   NotAudited,
 	})
 
-	Redrive = declare[RedriveRequest, *ResourceName](sectionQueues, Declaration{
+	Redrive = declare[RedriveRequest, *StartedRedrive](sectionQueues, Declaration{
 		Route:    "POST /api/queues/{vhost}/{name}/redrive",
 		Summary:  "Return dead letters to their queues",
 		Role:     RoleManagement,
@@ -38,6 +38,7 @@ var (
 // MoveRequest starts a shovel that moves the messages of a queue.
 type MoveRequest struct {
 	ObjectPath
+	StartOnce
 	Body MoveSettings
 }
 
@@ -55,7 +56,23 @@ type MoveSettings struct {
 // RedriveRequest starts a shovel that returns dead letters to their queues.
 type RedriveRequest struct {
 	ObjectPath
-	Body MessageSelection
+	StartOnce
+	Body RedriveSettings
+}
+
+// RedriveSettings is the body of a RedriveRequest.
+type RedriveSettings struct {
+	MessageSelection
+	DryRun bool `json:"dry_run,omitempty"` // counts the messages, and starts nothing
+}
+
+// StartedRedrive describes a redrive that has started, or that a dry run would start.
+type StartedRedrive struct {
+	Name  string `json:"name,omitempty"` // of the shovel; absent in a dry run
+	VHost string `json:"vhost"`
+	// Warning says that messages are left out, because they are in or behind an open Kafka transaction.
+	Warning string         `json:"warning,omitempty"`
+	Count   *TransferCount `json:"count,omitempty"` // only in a dry run
 }
 
 // MessageSelection selects the messages of a move or a redrive.

@@ -17,8 +17,9 @@ type ReplayRequest struct {
 	LogPath
 	Conditions
 	ByArrival bool `query:"by_arrival"` // since and until refer to the arrival in this log, not to the timestamp.
-	Unsettled bool `query:"unsettled"`  // Only the messages that the queue has not settled.
-	Body      ReplaySettings
+	StateCondition
+	StartOnce
+	Body ReplaySettings
 }
 
 // ReplaySettings names the target of a replay, which is a queue, a topic or an exchange.
@@ -28,6 +29,7 @@ type ReplaySettings struct {
 	Key      *string `json:"routing_key,omitempty"`
 	VHost    string  `json:"vhost,omitempty"`   // the target's tenant; by default the source's tenant
 	DryRun   bool    `json:"dry_run,omitempty"` // checks the request, and starts nothing
+	Count    bool    `json:"count,omitempty"`   // lets a dry run count the messages, which takes up to a few seconds
 }
 
 // Replay describes a replay that has started, or that a dry run would start.
@@ -40,4 +42,6 @@ type Replay struct {
 	Oldest string `json:"oldest,omitempty"`
 	// Warning says that messages are left out, because they are in or behind an open Kafka transaction.
 	Warning string `json:"warning,omitempty"`
+	// Count is absent unless the request has asked for it.
+	Count *TransferCount `json:"count,omitempty"`
 }

@@ -46,7 +46,8 @@ type RouteTest struct {
 	// the message reaches a queue, topic or subscription.
 	Nearest []RouteStep `json:"nearest_bindings,omitempty"`
 	// NearestSubscriptions has up to five subscriptions that do not match, the most similar filter first. They are those
-	// of client_id, or else of a client whose ID is a level of the topic. It is absent if a subscription matches.
+	// of client_id, or else of a client whose ID is a level of the topic, and the tenant's shared subscriptions, which have no
+	// client_id. It is absent if a subscription matches.
 	NearestSubscriptions []RouteSubscriber `json:"nearest_subscriptions,omitempty"`
 	// Refused says why the user's publish would fail.
 	Refused string `json:"refused,omitempty"`
@@ -83,13 +84,13 @@ type RouteDestination struct {
 	Withheld bool   `json:"withheld,omitempty"` // the user of the exchange log may not read the message
 }
 
-// RouteSubscriber is a private MQTT subscription in the result of a route test.
+// RouteSubscriber is an MQTT subscription in the result of a route test. A shared one matches only if the test names its client.
 type RouteSubscriber struct {
 	ClientID  string `json:"client_id"`
 	User      string `json:"user"`
 	Filter    string `json:"filter"`
 	QoS       uint32 `json:"qos"`
-	Storage   string `json:"storage"` // session or memory
+	Storage   string `json:"storage"` // session, memory or share
 	Connected bool   `json:"connected"`
 	SubscriptionDenial
 }

@@ -44,6 +44,8 @@ func previewRewind(c *request.Caller, req *api.RewindRequest) (*api.DiscardPrevi
 
 	p.Messages = res.Discarded + res.Evicted
 	p.AtMost = res.IsEvictedBound
+	p.Restored = res.Restored
+	p.Oldest = oldestOfRewind(c, req, to)
 	if res.Restored > 0 {
 		p.AddEffect("The rewind brings back %s.", Counted(res.Restored, "message"))
 	}

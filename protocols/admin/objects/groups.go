@@ -207,10 +207,14 @@ func rewindGroup(c *request.Caller, req *api.RewindRequest) (api.NoContent, erro
 	if err == nil && !isUnknown {
 		c.Header().Set(api.EvictedHeader, strconv.FormatInt(res.Evicted, 10))
 	}
-	if err == nil && to.Kind == kernel.AtTime {
-		reportOldest(c, req, to.Value)
+	if err != nil {
+		return api.NoContent{}, err
 	}
-	return api.NoContent{}, err
+
+	if oldest := oldestOfRewind(c, req, to); oldest != "" {
+		c.Header().Set(api.OldestHeader, oldest)
+	}
+	return api.NoContent{}, nil
 }
 
 // rewindsShareGroup reports whether a rewind is for a queue or share group, and not for a Kafka consumer group.

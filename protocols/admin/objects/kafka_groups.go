@@ -226,9 +226,10 @@ func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 		return api.Progress{}, false
 	}
 	b := bounds[o.partition]
-	next := o.offset
-	if next < 0 { // a client may also commit -1 to say that it has no position
-		next = b.CompleteStart
+	next := max(o.offset, b.CompleteStart)
+	var missed int64
+	if o.offset >= 0 { // a client may also commit -1 to say that it has no position
+		missed = next - o.offset
 	}
 	return api.Progress{
 		Topic:     o.topic.Name,
@@ -238,6 +239,7 @@ func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 		Floor:     o.offset,
 		Lag:       max(b.End-next, 0),
 		NoCommit:  o.offset < 0,
+		Missed:    missed,
 	}, true
 }
 

@@ -30,15 +30,30 @@ func moveMessages(c *request.Caller, req *api.MoveRequest) (*api.ResourceName, e
 	spec.Target.Exchange = body.Exchange
 	spec.Target.Key = body.Key
 	spec.Failing = body.Failing
+	nameByKey(c, &spec, req.StartOnce, req)
 	spec.Warning = moveWarning(c, req.ObjectPath)
 	return startMove(c, spec)
 }
 
-func redrive(c *request.Caller, req *api.RedriveRequest) (*api.ResourceName, error) {
-	spec := newMove(c, "redrive", req.ObjectPath, req.Body)
+func redrive(c *request.Caller, req *api.RedriveRequest) (result *api.StartedRedrive, err error) {
+	spec := newMove(c, "redrive", req.ObjectPath, req.Body.MessageSelection)
 	spec.Redrive = true
 	spec.Warning = moveWarning(c, req.ObjectPath)
-	return startMove(c, spec)
+	nameByKey(c, &spec, req.StartOnce, req)
+
+	result = &api.StartedRedrive{VHost: spec.Tenant, Warning: spec.Warning}
+	if !req.Body.DryRun {
+		result.Name = spec.Name
+		_, err = startMove(c, spec)
+		return result, err
+	}
+
+	c.Audit(request.Fields{"dry_run": true})
+	if err := c.Bridges.Shovels.CheckPut(&spec); err != nil {
+		return nil, err
+	}
+	result.Count, err = countRedrive(c, req.ObjectPath, spec.Filter)
+	return result, err
 }
 
 // moveWarning says which messages of a queue a move cannot reach now, or returns "".

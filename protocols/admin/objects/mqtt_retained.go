@@ -2,6 +2,7 @@ package objects
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -68,16 +69,16 @@ func describeRetained(topic string, r *kernel.Record, truncate int) api.Retained
 	}
 
 	for _, h := range r.Headers {
-		switch h.Key {
-		case kernel.HeaderContentType:
+		switch { // a device may spell its user properties as HTTP does
+		case strings.EqualFold(h.Key, kernel.HeaderContentType):
 			info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
-		case kernel.HeaderContentEncoding:
+		case strings.EqualFold(h.Key, kernel.HeaderContentEncoding):
 			info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
-		case kernel.HeaderQoS:
+		case h.Key == kernel.HeaderQoS:
 			if qos, err := strconv.Atoi(string(h.Value)); err == nil {
 				info.QoS = qos
 			}
-		case kernel.HeaderExpiresAt:
+		case h.Key == kernel.HeaderExpiresAt:
 			if expiresAt, err := strconv.ParseInt(string(h.Value), 10, 64); err == nil {
 				info.ExpiresAt = expiresAt
 			}

@@ -10,7 +10,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
@@ -22,6 +21,9 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 	body := &req.Body
 	if (body.Queue == "") == (body.Exchange == nil) {
 		return nil, rest.BadRequest("a replay needs either a queue or an exchange as its target")
+	}
+	if body.Count && !body.DryRun {
+		return nil, rest.BadRequest("count needs dry_run; nothing was started")
 	}
 	if err := c.Broker.Topology.CheckFinalized("a replay"); err != nil { // an older node would run it as another shovel
 		return nil, err
@@ -63,6 +65,10 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 	if req.Unsettled {
 		spec.Replay.UnsettledIn = &addr.Group
 	}
+	if req.Settled {
+		spec.Replay.SettledIn = &addr.Group
+	}
+	nameByKey(c, &spec, req.StartOnce, req)
 
 	// The permissions come first, so that a refusal reveals nothing about the target.
 	if err := c.Bridges.Shovels.CheckPut(&spec); err != nil {
@@ -80,7 +86,10 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 
 	if body.DryRun {
 		c.Audit(request.Fields{"dry_run": true})
-		return result, nil
+		if body.Count {
+			result.Count, err = countReplay(c, req, addr, filter)
+		}
+		return result, err
 	}
 	result.Name = spec.Name
 	_, err = startMove(c, spec)
@@ -121,19 +130,7 @@ func replaySource(c *request.Caller, req *api.ReplayRequest) (*kernel.Topic, ker
 	if !ok || topic.Internal {
 		return nil, addr, rest.ErrNotFound
 	}
-	if req.Unsettled {
-		err = checkSettles(c, addr)
-	}
-	return topic.Topic, addr, err
-}
-
-// checkSettles refuses the condition "unsettled" for a log whose messages are never settled.
-func checkSettles(c *request.Caller, addr kernel.ShareGroupAddress) error {
-	q, ok := c.Status.Queue(addr.Tenant, metacache.QueueName(addr))
-	if !ok || metacache.QueueType(q.Topic, q.Spec) == kernel.Stream {
-		return rest.BadRequest("only a queue or a share group has unsettled messages, and a topic or a stream has not")
-	}
-	return nil
+	return topic.Topic, addr, checkStateCondition(c, addr, req.StateCondition)
 }
 
 // replayTarget returns the endpoint for the target of a replay. A topic that is no queue is written as a Kafka producer
@@ -243,44 +240,4 @@ func oldestAfter(c *request.Caller, since int64, byArrival bool, topics ...*kern
 		return "", nil
 	}
 	return time.UnixMilli(oldest).UTC().Format(time.RFC3339Nano), nil
-}
-
-// reportOldest sets api.OldestHeader after a rewind to the time since, in Unix milliseconds. The rewind has succeeded, so
-// a failure only leaves the header out.
-func reportOldest(c *request.Caller, req *api.RewindRequest, since int64) {
-	var topics []*kernel.Topic
-	isQueue := c.Header().Get(api.GroupKindHeader) == ""
-	if isQueue {
-		if q, err := queue(c, req.VHost, req.Name); err == nil {
-			topics = append(topics, q.Topic)
-		}
-	}
-	for _, name := range rewoundTopics(c, req) {
-		if topic, ok := c.Status.Topic(req.VHost, kernel.Plain, name); ok {
-			topics = append(topics, topic.Topic)
-		}
-	}
-
-	if oldest, _ := oldestAfter(c, since, isQueue, topics...); oldest != "" {
-		c.Header().Set(api.OldestHeader, oldest)
-	}
-}
-
-// rewoundTopics returns the topics in which a rewind has moved a Kafka consumer group.
-func rewoundTopics(c *request.Caller, req *api.RewindRequest) (names []string) {
-	switch {
-	case c.Header().Get(api.GroupKindHeader) == "":
-		return nil
-	case req.Body.Topic != "":
-		return []string{req.Body.Topic}
-	}
-
-	groups, _ := kafkaGroupsOf(c, req.VHost, req.Name)
-	for _, g := range groups {
-		for _, p := range g.Partitions {
-			names = append(names, p.Topic)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }

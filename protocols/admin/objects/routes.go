@@ -154,6 +154,7 @@ func AddOperations(r *rest.Router[*request.Caller]) {
 	rest.Handle(r, api.GetLog, getLog)
 	request.HandleRaw(r, api.BrowseMessages, browseMessages)
 	request.HandleRaw(r, api.SearchMessages, searchMessages)
+	rest.Handle(r, api.GetMessageStates, getMessageStates)
 	request.HandleRaw(r, api.FindMessages, findMessages)
 
 	// MQTT sessions, topics and retained messages.

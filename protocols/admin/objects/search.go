@@ -8,7 +8,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
@@ -40,10 +39,8 @@ func searchMessages(c *request.HTTPCaller, req *api.SearchRequest) error {
 			return err
 		}
 
-		if req.Unsettled {
-			if err := checkSettles(c.Caller, addr); err != nil {
-				return err
-			}
+		if err := checkStateCondition(c.Caller, addr, req.StateCondition); err != nil {
+			return err
 		}
 
 		result, err := search(c.Caller, b, req, limits)
@@ -65,8 +62,8 @@ func searchMessages(c *request.HTTPCaller, req *api.SearchRequest) error {
 			page.Cursor = fmt.Sprintf("%d:%d:%d", next.Partition, next.Offset, next.End)
 		}
 		messages := describeMatches(c.Caller, b, addr.Topic, result.Matches, limits.truncate)
-		if req.Unsettled {
-			if messages, err = onlyUnsettled(messages); err != nil {
+		if req.Settled || req.Unsettled {
+			if messages, err = selectByState(messages, req.StateCondition); err != nil {
 				return err
 			}
 		}
@@ -76,12 +73,12 @@ func searchMessages(c *request.HTTPCaller, req *api.SearchRequest) error {
 
 func matchMemory(m *api.MatchedMessage) int { return browsedMemory(&m.BrowsedMessage) }
 
-// onlyUnsettled removes the settled messages. It fails if a state is unknown, so that no message is missed.
-func onlyUnsettled(messages []api.MatchedMessage) ([]api.MatchedMessage, error) {
+// selectByState removes the messages that do not meet a condition. It fails if a state is unknown, so that no message is missed.
+func selectByState(messages []api.MatchedMessage, wanted api.StateCondition) ([]api.MatchedMessage, error) {
 	if slices.ContainsFunc(messages, func(m api.MatchedMessage) bool { return m.Settled == nil }) {
-		return nil, kernel.NewError(kernel.CodeUnavailable, "the queue's leader has not said which messages are settled")
+		return nil, errStatesUnknown
 	}
-	return slices.DeleteFunc(messages, func(m api.MatchedMessage) bool { return *m.Settled }), nil
+	return slices.DeleteFunc(messages, func(m api.MatchedMessage) bool { return !isSelected(wanted, *m.Settled) }), nil
 }
 
 func search(c *request.Caller, b *status.Browser, req *api.SearchRequest, limits browseLimits) (*status.SearchResult, error) {

@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -63,7 +64,7 @@ func describeShovels(c *request.Caller, specs []*shovel.Spec) []api.Shovel {
 			Filtered:       status.Filtered,
 			Expired:        status.Expired,
 			TargetDropped:  status.TargetDropped,
-			Warning:        spec.Warning,
+			Warning:        cmp.Or(spec.Warning, emptyKeyWarning(c, from)),
 		}
 
 		if vhost, queue := spec.DeadLetters(); queue != "" {
@@ -93,6 +94,18 @@ func describeShovels(c *request.Caller, specs []*shovel.Spec) []api.Shovel {
 
 	countCollected(c, specs, list)
 	return list
+}
+
+// emptyKeyWarning returns a warning for a source that binds to a topic exchange of this cluster without a key, or else "".
+// RabbitMQ accepts such a shovel too, but it hardly ever gets a message.
+func emptyKeyWarning(c *request.Caller, source *shovel.Endpoint) string {
+	if source.Remote() || source.Exchange == nil || request.ValueOf(source.Key) != "" {
+		return ""
+	}
+	if x, ok := c.Status.Exchange(source.Tenant, *source.Exchange); !ok || x.Type != "topic" {
+		return ""
+	}
+	return "the source is a topic exchange and src-exchange-key is empty, so only messages without a routing key are copied; # takes all"
 }
 
 // countCollected sets Collected in the descriptions of specs. It measures the queues, because a stopped shovel has no lag.

@@ -117,8 +117,14 @@ func explainSubscriptions(c *request.Caller, req *api.TestRouteRequest, names []
 		if isListed {
 			continue
 		}
-		if !session.Matcher(sub.Filter)(topic) {
+		if !session.Matcher(topicFilterOf(sub.Filter))(topic) {
 			others = append(others, sub)
+			continue
+		}
+		if kernel.IsShare(sub.Filter) { // its share group is among the destinations
+			if req.ClientID != "" && len(info.Subscriptions) < maxProbeSubscribers {
+				info.Subscriptions = append(info.Subscriptions, sub)
+			}
 			continue
 		}
 
@@ -128,12 +134,40 @@ func explainSubscriptions(c *request.Caller, req *api.TestRouteRequest, names []
 		}
 	}
 
+	if req.ClientID == "" && len(info.Destinations) == 0 {
+		others = withSharedSubscriptions(c, req.VHost, topic, others)
+	}
 	if len(info.Subscriptions) == 0 {
 		info.NearestSubscriptions = nearestSubscriptions(others, topic)
 	}
 }
 
-// subscriptionsInQuestion returns the private subscriptions of the client that a route test names. If it names none,
+// withSharedSubscriptions adds to a list those shared subscriptions of a tenant that do not match a topic, and that the list
+// lacks. They belong to no single client.
+func withSharedSubscriptions(c *request.Caller, vhost, topic string, list []api.RouteSubscriber) []api.RouteSubscriber {
+	isListed := map[string]bool{}
+	for i := range list {
+		isListed[list[i].Filter] = true
+	}
+
+	for _, g := range shareGroups(c, vhost) {
+		isSubscription := g.Address.Kind != kernel.Plain && !g.Address.IsPrivate() && kernel.IsShare(g.Name)
+		if isSubscription && !isListed[g.Name] && !session.Matcher(g.Address.Topic)(topic) {
+			list = append(list, api.RouteSubscriber{Filter: g.Name, Storage: "share"})
+		}
+	}
+	return list
+}
+
+// topicFilterOf returns a subscription's filter without the prefix that makes it a shared one.
+func topicFilterOf(filter string) string {
+	if share, _, err := kernel.ParseShare("", filter); err == nil {
+		return share.Topic
+	}
+	return filter
+}
+
+// subscriptionsInQuestion returns the subscriptions of the client that a route test names. If it names none,
 // the topic's levels are taken for client IDs, because a device's topics usually contain its ID.
 func subscriptionsInQuestion(c *request.Caller, req *api.TestRouteRequest, topic string) (list []api.RouteSubscriber) {
 	clientIDs := []string{req.ClientID}
@@ -155,11 +189,13 @@ func subscriptionsInQuestion(c *request.Caller, req *api.TestRouteRequest, topic
 			continue
 		}
 		for _, sub := range s.Description.GetSubscriptions() {
-			if sub.Group != nil {
-				continue
-			}
 			storage := "memory"
-			if sub.Inbox {
+			switch {
+			case kernel.IsShare(string(sub.Filter)):
+				storage = "share"
+			case sub.Group != nil:
+				continue
+			case sub.Inbox:
 				storage = "session"
 			}
 			list = append(list, api.RouteSubscriber{
@@ -177,7 +213,7 @@ func subscriptionsInQuestion(c *request.Caller, req *api.TestRouteRequest, topic
 
 // filterDistance is keyDistance for a filter and a topic name.
 func filterDistance(filter, topic string) int {
-	return keyDistance(filter, kernel.KeyOfName(topic[:min(len(topic), maxComparedKey)]))
+	return keyDistance(topicFilterOf(filter), kernel.KeyOfName(topic[:min(len(topic), maxComparedKey)]))
 }
 
 // nearestSubscriptions returns the subscriptions whose filters are most similar to a topic, in that order.

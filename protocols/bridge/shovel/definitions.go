@@ -176,14 +176,15 @@ func (s *Service) change(
 
 // Put creates or replaces a shovel. A replaced shovel keeps its backlog. It also keeps its progress, unless its
 // source changes or it has finished. Where a new URI has Redacted as its password, the stored password is kept.
-// A shovel that still lacks a password is stored as stopped.
+// A shovel that still lacks a password is stored as stopped. A move that was requested as such replaces nothing: if its name
+// is taken, it counts as a repeat of the request, and Put changes nothing.
 //
 // The caller decides who may name spec.Owner and who may reach other brokers. If authorize is set, the owner
 // must already have the permissions that the shovel needs. An import of definitions does not set authorize, so an
 // imported shovel may start out blocked. An import must itself check the ClientIDs of its final state.
 // Errors: those of Spec.Check, CheckSource and ClientIDs.Add, CodeAccessRefused, CodeNotFound, CodeLimit.
 func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
-	if err := spec.Check(); err != nil {
+	if err := cmp.Or(spec.Check(), s.checkReplayVersion(spec.Replay)); err != nil {
 		return false, err
 	}
 	if err := users.CheckRunsAs(kindShovel, spec.Owner.User()); err != nil && !spec.IsMove() {
@@ -213,6 +214,9 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	}
 
 	edit := func(tx *controller.Tx, collect topology.Collect, old *Spec) (*Spec, error) {
+		if old != nil && spec.IsMove() && spec.Parameters == nil {
+			return old, nil
+		}
 		if err := cmp.Or(checkNoMigration(old), CheckSource(tx.State, &spec)); err != nil {
 			return nil, err
 		}
@@ -241,7 +245,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	if err != nil {
 		return false, err
 	}
-	if old != nil && stored.Warning != "" {
+	if old != nil && stored != old && stored.Warning != "" {
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).
 			Msg("changed the source of a shovel; " + stored.Warning)
 	}
@@ -250,7 +254,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 // CheckPut returns why Put would refuse the definition of a move or the rights of its owner, or nil.
 func (s *Service) CheckPut(spec *Spec) error {
-	if err := spec.Check(); err != nil {
+	if err := cmp.Or(spec.Check(), s.checkReplayVersion(spec.Replay)); err != nil {
 		return err
 	}
 	return s.authorize(nil, spec)

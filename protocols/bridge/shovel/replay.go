@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 )
 
@@ -21,6 +22,8 @@ type Replay struct {
 	Topic kernel.TopicID   `json:"topic"`
 	// UnsettledIn, if it is set, names the share group in which a record must be unsettled to be copied.
 	UnsettledIn *string `json:"unsettled_in,omitempty"`
+	// SettledIn is the opposite condition. It needs cluster version 3.
+	SettledIn *string `json:"settled_in,omitempty"`
 	// Ranges has the partitions with records to examine, in ascending order.
 	Ranges []ReplayRange `json:"ranges"`
 }
@@ -87,6 +90,15 @@ func resolveOffsets(ctx context.Context, groups *datagroup.Client, revision uint
 		offsets[i] = answer.Offset
 	}
 	return offsets, nil
+}
+
+// checkReplayVersion refuses a condition that a node of an older release would ignore. replay may be nil.
+func (s *Service) checkReplayVersion(replay *Replay) error {
+	if replay == nil || replay.SettledIn == nil || s.cfg.View.State().Version() >= version.V3 {
+		return nil
+	}
+	return kernel.NewError(kernel.CodePrecondition,
+		"a replay of only the settled messages needs cluster version 3; run `trivium cluster finalize`")
 }
 
 // authorizeReplay checks the rights that a search of the source needs, because both read settled messages too.

@@ -92,7 +92,7 @@ func (s *replaySource) scan(ctx context.Context, r ReplayRange, from int64) (bat
 		return nil, 0, err
 	}
 
-	if batch, err = s.withoutSettled(ctx, topic, batch); err != nil {
+	if batch, err = s.selectByState(ctx, topic, batch); err != nil {
 		return nil, 0, err
 	}
 
@@ -120,19 +120,21 @@ func replayedMessage(v *kernel.View, topic *kernel.Topic, partition int32) *Mess
 	return m
 }
 
-// withoutSettled applies Replay.UnsettledIn to messages of one partition.
-func (s *replaySource) withoutSettled(ctx context.Context, topic *kernel.Topic, batch []*Message) ([]*Message, error) {
-	if s.replay.UnsettledIn == nil || len(batch) == 0 {
+// selectByState applies Replay.UnsettledIn and Replay.SettledIn to messages of one partition.
+func (s *replaySource) selectByState(ctx context.Context, topic *kernel.Topic, batch []*Message) ([]*Message, error) {
+	name := cmp.Or(s.replay.UnsettledIn, s.replay.SettledIn)
+	if name == nil || len(batch) == 0 {
 		return batch, nil
 	}
 
-	group := s.groups.ShareGroup(topic, *s.replay.UnsettledIn, 0, s.view.Revision())
+	group := s.groups.ShareGroup(topic, *name, 0, s.view.Revision())
 	states, err := group.States(ctx, batch[0].Partition, offsetsOf(batch))
 	if err != nil {
 		return nil, err
 	}
 	for i, state := range states {
-		batch[i].Omit = state == string(sharegroup.RecordSettled)
+		isSettled := state == string(sharegroup.RecordSettled)
+		batch[i].Omit = isSettled != (s.replay.SettledIn != nil)
 	}
 	return slices.DeleteFunc(batch, func(m *Message) bool { return m.Omit }), nil
 }

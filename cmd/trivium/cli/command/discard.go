@@ -99,14 +99,19 @@ func (g *discardGuard) count(c *Client, call api.Call) {
 	}
 }
 
-// ask asks whether to go on, unless nothing is lost and only bindings are affected.
+// ask asks whether to go on, unless nothing is lost or repeated, and only bindings are affected.
 func (g *discardGuard) ask() error {
 	harms := func(d api.Dependent) bool { return d.Kind != "binding" }
-	if !losesAny(g.Preview) && !slices.ContainsFunc(g.Preview.Dependents, harms) {
+	if !losesAny(g.Preview) && g.Preview.Restored == 0 && !slices.ContainsFunc(g.Preview.Dependents, harms) {
 		return nil
 	}
 	printDependents(g.a.ErrOut, g.Preview)
-	return g.a.Confirm(fmt.Sprintf("%s %s. Continue?", g.subject, DescribeLoss(g.Preview, PresentTense)))
+
+	effect := DescribeLoss(g.Preview, PresentTense)
+	if restored := g.Preview.Restored; restored > 0 {
+		effect = fmt.Sprintf("brings back %s, and %s", apiclient.MessageCount(restored), effect)
+	}
+	return g.a.Confirm(fmt.Sprintf("%s %s. Continue?", g.subject, effect))
 }
 
 func (g *discardGuard) sendAgreed(c *Client, call api.Call, messages int64) (*http.Response, error) {

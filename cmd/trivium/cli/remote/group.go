@@ -44,7 +44,7 @@ func rewindGroup(a *command.App) *cobra.Command {
 
 	cmd.Long = cmd.Short + ".\n" +
 		"For a queue or share group, a time is that of the arrival in it. For a Kafka consumer group, it is a timestamp.\n" +
-		"At a terminal, the command asks before it discards, skips or dead-letters messages.\n" +
+		"At a terminal, the command asks before it brings back, discards, skips or dead-letters messages.\n" +
 		"Elsewhere it changes nothing if a queue or share group has unacknowledged messages before the offset or time,\n" +
 		"unless --discard, --yes or --max-discard is given. A move to end needs none of them."
 	cmd.Flags().BoolVar(&discard, "discard", false, "discard the unacknowledged messages before the offset or time")

@@ -17,6 +17,7 @@ type replayFlags struct {
 	searchFlags
 	toExchange, dryRun, detach bool
 	routingKey, tenant         string
+	once                       api.StartOnce
 }
 
 // replayCommand returns the replay command of queues or topics. kind is as for searchCommand.
@@ -46,6 +47,7 @@ func replayCommand(a *command.App, what, kind string) *cobra.Command {
 	f.StringVar(&flags.tenant, "to-tenant", "", "`tenant` of TARGET (default: that of NAME)")
 	f.BoolVar(&flags.dryRun, "dry-run", false, "count the messages, and copy none")
 	f.BoolVar(&flags.detach, "detach", false, "print the name of the shovel that does the work, and do not wait")
+	addKeyFlag(cmd, &flags.once)
 	f.Bool("yes", false, "do not ask before the replay starts")
 	return cmd
 }
@@ -67,7 +69,7 @@ func (r *replayFlags) request(cmd *cobra.Command, target string) (req api.Replay
 		return req, command.Usagef("give either --dry-run or --detach")
 	}
 
-	req = api.ReplayRequest{ByArrival: r.byArrival, Unsettled: r.unsettled}
+	req = api.ReplayRequest{ByArrival: r.byArrival, StateCondition: r.state, StartOnce: r.once}
 	req.Body = api.ReplaySettings{VHost: r.tenant, Queue: target}
 	if r.toExchange {
 		req.Body.Queue, req.Body.Exchange = "", &target
@@ -83,6 +85,7 @@ func (r *replayFlags) request(cmd *cobra.Command, target string) (req api.Replay
 func replay(a *command.App, c *command.Client, req api.ReplayRequest, flags *replayFlags) error {
 	preview := req
 	preview.Body.DryRun = true
+	preview.Body.Count = a.MayAsk
 	var planned api.Replay
 	if err := c.Do(api.ReplayMessages.Call(preview), &planned); err != nil {
 		return err
@@ -98,7 +101,12 @@ func replay(a *command.App, c *command.Client, req api.ReplayRequest, flags *rep
 
 	if a.MayAsk {
 		sayWarning(a, planned.Warning)
-		if err := a.Confirm(fmt.Sprintf("Replay the matching messages of '%s'?", req.Name)); err != nil {
+		if waiting := planned.Count.Waiting; waiting != nil && *waiting > 0 && !req.Unsettled {
+			fmt.Fprintf(a.ErrOut, "The queue has not settled %s of them, so its consumers get those anyway; --settled leaves them out.\n",
+				boundedCount(planned.Count, *waiting))
+		}
+		question := fmt.Sprintf("Replay %s of '%s'?", boundedCount(planned.Count, planned.Count.Messages), req.Name)
+		if err := a.Confirm(question); err != nil {
 			return err
 		}
 	}
@@ -114,7 +122,7 @@ func sayOldest(a *command.App, oldest string) {
 
 // countReplay prints how many messages a replay would copy.
 func countReplay(a *command.App, c *command.Client, req *api.ReplayRequest) error {
-	query := &api.SearchRequest{LogPath: req.LogPath, Conditions: req.Conditions, Unsettled: req.Unsettled}
+	query := &api.SearchRequest{LogPath: req.LogPath, Conditions: req.Conditions, StateCondition: req.StateCondition}
 	query.ByArrival = req.ByArrival
 	query.Truncate = new(0)
 

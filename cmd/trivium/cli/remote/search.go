@@ -35,7 +35,8 @@ var errCaseWithoutText = command.Usagef("--ignore-case has no effect without a t
 type searchFlags struct {
 	text, key, topic, trace, since, until, cursor string
 	headers, fields                               []string
-	ignoreCase, unsettled, byArrival              bool
+	ignoreCase, byArrival                         bool
+	state                                         api.StateCondition
 	limit                                         int
 }
 
@@ -60,11 +61,11 @@ func searchCommand(a *command.App, what, kind string) *cobra.Command {
 			}
 
 			query := &api.SearchRequest{
-				LogPath:    api.LogPath{ObjectPath: a.Object(args[0]), Kind: kind},
-				Conditions: conditions,
-				ByArrival:  s.byArrival,
-				Unsettled:  s.unsettled,
-				Cursor:     s.cursor,
+				LogPath:        api.LogPath{ObjectPath: a.Object(args[0]), Kind: kind},
+				Conditions:     conditions,
+				ByArrival:      s.byArrival,
+				StateCondition: s.state,
+				Cursor:         s.cursor,
 			}
 			return search(a, c, query, s.limit)
 		})
@@ -86,7 +87,8 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 func (s *searchFlags) registerForLog(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&s.byArrival, "by-arrival", false,
 		"apply --since and --until to the arrival in NAME, which is later for a message that was moved or dead-lettered")
-	cmd.Flags().BoolVar(&s.unsettled, "unsettled", false, "only the messages that the queue has not settled")
+	cmd.Flags().BoolVar(&s.state.Unsettled, "unsettled", false, "only the messages that the queue has not settled")
+	cmd.Flags().BoolVar(&s.state.Settled, "settled", false, "only the messages that the queue has settled, and none that still wait")
 }
 
 // registerConditions is register for the flags that select messages.

@@ -160,11 +160,27 @@ func (m *filterFlags) addTo(cmd *cobra.Command) {
 type moveFlags struct {
 	filterFlags
 	detach bool
+	once   api.StartOnce
 }
 
 func (m *moveFlags) addTo(cmd *cobra.Command) {
 	m.filterFlags.addTo(cmd)
 	cmd.Flags().BoolVar(&m.detach, "detach", false, "print the name of the shovel that does the work, and do not wait")
+	addKeyFlag(cmd, &m.once)
+}
+
+// addKeyFlag adds the flag with which a script can repeat a command that starts a transfer.
+func addKeyFlag(cmd *cobra.Command, once *api.StartOnce) {
+	cmd.Flags().StringVar(&once.IdempotencyKey, "idempotency-key", "",
+		"if the same command has run with this `key`, follow its shovel instead of starting another")
+}
+
+// boundedCount formats one of the numbers of a count, which may be a lower bound.
+func boundedCount(count *api.TransferCount, messages int64) string {
+	if count.AtLeast {
+		return "at least " + apiclient.MessageCount(messages)
+	}
+	return apiclient.MessageCount(messages)
 }
 
 func moveMessages(a *command.App) *cobra.Command {
@@ -183,7 +199,8 @@ func moveMessages(a *command.App) *cobra.Command {
 			if cmd.Flags().Changed("routing-key") {
 				body.Key = &key
 			}
-			return runMove(a, c, api.MoveMessages.Call(api.MoveRequest{ObjectPath: a.Object(args[0]), Body: body}), &flags)
+			req := api.MoveRequest{ObjectPath: a.Object(args[0]), StartOnce: flags.once, Body: body}
+			return runMove(a, c, api.MoveMessages.Call(req), &flags)
 		})
 
 	flags.addTo(cmd)
@@ -191,17 +208,6 @@ func moveMessages(a *command.App) *cobra.Command {
 	cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "TARGET is an exchange")
 	cmd.Flags().StringVar(&key, "routing-key", "", "routing `key` for the exchange (default: that of each message)")
 	cmd.Flags().StringVar(&tenant, "to-tenant", "", "`tenant` of TARGET (default: that of NAME)")
-	return cmd
-}
-
-func redriveMessages(a *command.App) *cobra.Command {
-	var flags moveFlags
-	cmd := a.Verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1,
-		func(c *command.Client, args []string) error {
-			body := api.MessageSelection{Filter: flags.spec()}
-			return runMove(a, c, api.Redrive.Call(api.RedriveRequest{ObjectPath: a.Object(args[0]), Body: body}), &flags)
-		})
-	flags.addTo(cmd)
 	return cmd
 }
 
