@@ -74,6 +74,8 @@ async function oneLogThreeProtocols() {
   const kafkaLag = (lag) => page.locator("tr.group", { hasText: "analytics" }).locator(".lag", { hasText: exactly(lag) }).waitFor();
   await kafkaLag(2);
   await button("Rewind analytics").click();
+  await button("Rewind", page.getByRole("dialog")).click();
+  await page.getByText("This brings back 1 message").waitFor();
   await submit("Rewind");
   await kafkaLag(3);
 

@@ -127,7 +127,7 @@ async function csvStaysText(page) {
   await button(leaf, "Keep history").click();
   await page.getByRole("dialog").getByLabel("Topic filter").fill("lab/a#");
   await button(page.getByRole("dialog"), "Keep history").click();
-  await page.getByRole("dialog").getByText("The topic filter is not valid").waitFor();
+  await page.getByRole("dialog").getByText("This filter does not match 温度").waitFor();
   await submit(page, "Cancel");
   await keepHistory(page, leaf);
   leaf = await openTopic(page, "湿度");

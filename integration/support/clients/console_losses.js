@@ -72,7 +72,7 @@ async function rewind() {
   await press("queues/%2F/short", "Rewind short");
   await button("Rewind", dialog()).click();
   await says("This makes 4 dead letters.");
-  await agree("Rewind", "Moved short, and made 4 dead letters.");
+  await agree("Rewind", "Moved short, and brought back 6 messages, and made 4 dead letters.");
   await eventually("dead letters", () => ready("dead"), 4);
 }
 

@@ -129,7 +129,8 @@ async function sendBack() {
   await visit("queues/%2F/orders.dead?tab=messages");
   await eventually("states of the dead letters", states, ["Ready"]);
   await button("Send dead letters back").click();
-  await button("Send back", dialog()).click();
+  await button("Continue", dialog()).click();
+  await button("Send back 1 message", dialog()).click();
   await shows("Sent back 1 message.");
   await eventually("states after the redrive", states, ["Settled"]);
 }

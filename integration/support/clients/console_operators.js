@@ -1,4 +1,4 @@
-// Views and edits a webhook, takes, downloads, lists and verifies backups, and rebalances, in the web console.
+// Views and edits a webhook, takes, downloads, lists and verifies backups, rebalances and drains, in the web console.
 // Args: the HTTP address of a cluster of three nodes with an object store, and a directory for the backups.
 const assert = require("node:assert");
 const { once } = require("node:events");
@@ -53,13 +53,12 @@ async function editWebhook(page) {
   assert.deepStrictEqual((await api("GET", url)).value, { ...value, "dest-max-attempts": 7 });
 
   await button("Edit").click();
-  const otherSettings = await field("Other settings").inputValue();
-  await refuse("Save", { "Other settings": otherSettings.replace("fire", "flood") }, "let the shovel move its waiting messages first");
+  await refuse("Save", { "Other settings": '{"src-filter":{"text":"flood"}}' }, "let the shovel move its waiting messages first");
   await dialog.getByText("1 waited when this form opened").waitFor();
-  await field("Other settings").fill(otherSettings);
-  await field("Messages").selectOption({ label: "With a text" });
+  await field("Other settings").fill("");
+  await field("Match case").check();
   await dialog.getByText("1 waited when this form opened").waitFor();
-  await field("Messages").selectOption({ label: "All" });
+  await field("Match case").uncheck();
   await api("PUT", url, { value: { ...value, "dest-max-attempts": 7, "dest-uri": `${first.url}/moved` }, stopped: true });
   await refuse("Save", { URL: `${first.url}/mine` }, "The URL was changed after this form opened.");
   await dialog.getByRole("button", { name: "Cancel" }).click();
@@ -138,13 +137,43 @@ async function rebalance(page) {
   await eventually("a plan", async () => (await api("GET", "cluster/rebalance/plan")).steps.length > 0, true);
   await button("Rebalance").click();
   await dialog.getByText(/The plan has .*moving the leader/).waitFor();
+  assert.doesNotMatch(await dialog.innerText(), /is copying a replica|is changing its leader/, "the plan takes its own steps for obstacles");
   await screenshot(page, "rebalance");
   await submit("Rebalance", {}, /alancing/);
   await eventually("several nodes lead", async () => (await leaders()) > 1, true);
+}
+
+async function rebalanceWithoutAStep(page) {
+  const { dialog, button, visit, submit } = formSteps(page);
+  const isAtRest = async () => !(await api("GET", "cluster")).rebalance.active;
+  await eventually("the end of balancing", async () => (await isAtRest()) && (await api("GET", "cluster/rebalance/plan")).steps, []);
+
+  await visit("cluster");
+  await button("Rebalance").click();
+  await dialog.getByText("There is no step to take.").waitFor();
+  await submit("Rebalance", {}, "Nothing was moved, because there is no step to take.");
+}
+
+async function lastNodeIsNotDrained(page) {
+  const { dialog, button, visit, submit, refuse, cancel } = formSteps(page);
+  await visit("cluster");
+  for (let drained = 1; drained <= 2; drained++) {
+    await button("Drain").first().click();
+    await submit("Drain", {}, `Draining node ${drained}.`);
+    await eventually("the drained nodes", () => page.getByText("drained", { exact: true }).count(), drained);
+  }
+
+  await button("Drain").click();
+  await dialog.getByText("No node can take over its groups").waitFor();
+  await refuse("Drain", {}, "no node can take over from node 3");
+  await screenshot(page, "drain");
+  await cancel();
 }
 
 run(async (page) => {
   await editWebhook(page);
   await backUp(page);
   await rebalance(page);
+  await rebalanceWithoutAStep(page);
+  await lastNodeIsNotDrained(page);
 });

@@ -92,9 +92,9 @@ async function readDeadLetter() {
   await button("Replay these").click();
   await page.getByRole("dialog").getByRole("combobox").selectOption("exchange");
   await page.getByLabel("Target name").fill("amq.fanout");
-  await button("Replay").click();
-  await page.getByText("The copies can reach queue 'again'.").waitFor();
-  await button("Replay").click();
+  await button("Continue").click();
+  await page.getByRole("dialog").getByText("queue 'again'").waitFor();
+  await button("Replay 1 message").click();
   await text("Replayed 1 message.").waitFor();
   await api("DELETE", "queues/%2F/again");
 }

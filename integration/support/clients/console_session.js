@@ -7,6 +7,9 @@ const { chromium } = require("playwright-core");
 
 const origin = `http://${process.argv[2]}`;
 
+/** How long a test waits for the page, in ms. A shorter $BROWSER_TIMEOUT reports a failure sooner. */
+const timeout = Number(process.env.BROWSER_TIMEOUT ?? 60000);
+
 /** Whether the broker is a cluster of three nodes of which the third is suspended. */
 const hasHungNode = process.env.HAS_HUNG_NODE === "true";
 
@@ -77,7 +80,7 @@ async function checkAccessibility(page, name) {
 
 /** Repeats read until it returns want. */
 async function eventually(what, read, want) {
-  for (const deadline = Date.now() + 60000; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
+  for (const deadline = Date.now() + timeout; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
     const got = await read();
     try {
       return assert.deepStrictEqual(got, want, `${what}: got ${JSON.stringify(got)}, want ${JSON.stringify(want)}`);
@@ -97,7 +100,7 @@ async function browse(test) {
   let page;
   try {
     page = await browser.newPage({ viewport: { width: 1280, height: 900 } });
-    page.setDefaultTimeout(60000);
+    page.setDefaultTimeout(timeout);
     page.on("pageerror", (error) => problems.push(error.stack));
     page.on("console", (m) => m.type() === "error" && !m.text().startsWith("Failed to load resource") && problems.push(m.text()));
     page.on("response", async (response) => {
@@ -119,4 +122,25 @@ async function browse(test) {
 /** Calls test with a page on which guest has logged in, and then ends the process. */
 const run = (test) => browse(test).then(() => process.exit(0), (error) => { console.error(error); process.exit(1); });
 
-module.exports = { api, checkAccessibility, entries, eventually, hasHungNode, logIn, openPage, origin, run, screenshot, whileHung };
+/**
+ * Is run for steps that do not depend on each other. After a failure it goes on, so that one run reports all of them.
+ * $STEPS, if it is set, is a regular expression for the names of the steps to run.
+ */
+function runSteps(prepare, steps) {
+  return run(async (page) => {
+    await prepare();
+    const failed = [];
+    for (const step of steps.filter(({ name }) => new RegExp(process.env.STEPS ?? "").test(name))) {
+      try {
+        await step(page);
+      } catch (error) {
+        failed.push(step.name);
+        console.error(`${step.name}:`, error, "\nPage:\n", (await page.locator("body").innerText()).slice(0, 3000));
+      }
+      await page.unrouteAll({ behavior: "ignoreErrors" });
+    }
+    assert.deepStrictEqual(failed, [], "the steps that have failed");
+  });
+}
+
+module.exports = { api, checkAccessibility, entries, eventually, hasHungNode, logIn, openPage, origin, run, runSteps, screenshot, whileHung };

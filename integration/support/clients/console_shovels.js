@@ -52,7 +52,8 @@ async function sendDeadLettersBack(channel) {
   await submit("Move", { "To queue": "parked", Messages: { option: "fields" }, Name: "id", Value: "2" }, "Moved 1 message.");
   await screenshot("queue");
   await button("Send dead letters back").click();
-  await submit("Send back", {}, "Sent back 2 messages.");
+  await button("Continue").click();
+  await submit("Send back 2 messages", {}, "Sent back 2 messages.");
   await ready(0);
   for (const id of [1, 3]) assert.deepStrictEqual(JSON.parse((await take(channel, "orders")).content), { id });
 }

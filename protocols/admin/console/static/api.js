@@ -1,5 +1,6 @@
 // Access to the HTTP API: the login session, requests and polling.
 import { useEffect, useMemo, useState } from "./lib/preact-hooks.js";
+import { adjustClock, now } from "./clock.js";
 import { isOutage, useShortcoming } from "./freshness.js";
 import { parseJSON } from "./json.js";
 import { createStore } from "./state.js";
@@ -105,6 +106,7 @@ export async function request(method, url, options = {}) {
   const parts = [];
   try {
     restartTimer();
+    const sentAt = performance.now();
     response = await fetch(base + url, {
       method,
       signal: signal ? AbortSignal.any([signal, silence.signal]) : silence.signal,
@@ -115,6 +117,7 @@ export async function request(method, url, options = {}) {
         ...headers,
       },
     });
+    adjustClock(response.headers.get("Date"), performance.now() - sentAt);
     const isBinary = blob && response.ok;
     await readStream(isBinary ? response.body : response.body?.pipeThrough(new TextDecoderStream()), (part) => {
       restartTimer();
@@ -143,11 +146,13 @@ export async function request(method, url, options = {}) {
     if (error.kind === "login_required") session.set(null);
     throw error;
   }
-  if (method !== "GET" && !url.includes("dry_run")) refresh();
+
+  const isDryRun = url.includes("dry_run") || body?.dry_run;
+  if (method !== "GET" && !isDryRun) refresh();
   noteMissing(signal, response.headers);
   onHeaders?.(response.headers);
   const warning = response.headers.get("X-Warning");
-  if (warning && !url.includes("dry_run")) changeWarnings.add(decodeURIComponent(warning));
+  if (warning && !isDryRun) changeWarnings.add(decodeURIComponent(warning));
   if (blob) return new Blob(parts);
   if (raw) return text;
   if (!isJSON) return null;
@@ -230,7 +235,7 @@ export function usePolling(load, dependencies, interval = 5000) {
         if (signal.aborted) return;
 
         subject.hasLoaded = true;
-        setState({ data, loadedAt: Date.now(), missing: [...missing] });
+        setState({ data, loadedAt: now(), missing: [...missing] });
       } catch (error) {
         if (signal.aborted) return;
 

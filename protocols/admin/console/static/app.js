@@ -2,6 +2,7 @@
 import { render } from "./lib/preact.js";
 import { useEffect, useErrorBoundary, useRef, useState } from "./lib/preact-hooks.js";
 import { hasRole, logIn, logOut, request, restoreSession, session, takeProvider, usePolling } from "./api.js";
+import { now } from "./clock.js";
 import { Alert, Button, Empty, Icon, Loading, html } from "./components.js";
 import { Dialogs, notify } from "./dialogs.js";
 import { compareNames, dateTime } from "./format.js";
@@ -159,7 +160,7 @@ function Freshness() {
   const [stale] = all.filter(({ error }) => error).sort((a, b) => b.since - a.since);
   const missing = [...new Set(all.flatMap((shortcoming) => shortcoming.missing ?? []))];
   if (stale) {
-    const since = dateTime(stale.since).slice(Date.now() - stale.since < 12 * 3600e3 ? 11 : 0, 19);
+    const since = dateTime(stale.since).slice(now() - stale.since < 12 * 3600e3 ? 11 : 0, 19);
     return html`<div class="stale"><${Alert}><strong>Not refreshed since ${since}.</strong> ${stale.error.message}<//></div>`;
   }
   return (

@@ -135,7 +135,7 @@ function withGaps(points) {
   );
 }
 
-/** Draws one field on its own scale. points is a list of at least one {timestamp, value, state}, and end is in ms. */
+/** Draws one field on its own scale. points is a list of at least one {timestamp, value, state, digits}, and end is in ms. */
 export function FieldChart({ name, points, seconds, end }) {
   const stepped = points.every((point) => point.state);
   const fitted = useMemo(() => (stepped ? scaleOfStates(points) : scaleOf(points.map((p) => p.value))), [points]);
@@ -148,7 +148,7 @@ export function FieldChart({ name, points, seconds, end }) {
   return html`
     <li>
       <p>
-        <span>${name}</span><b>${current.state ?? String(current.value)}</b>
+        <span>${name}</span><b>${current.state ?? current.digits ?? String(current.value)}</b>
         <span class="chart-time">${current === pointed ? clock(current.timestamp / 1000, true) : age(current.timestamp)}</span>
       </p>
       <div class="chart" ref=${container} role="img" aria-label="${name} over time, with ticks at ${ticks}" />

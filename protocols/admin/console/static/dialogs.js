@@ -1,6 +1,6 @@
 // Modal forms, confirmations and notifications.
 import { useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
-import { changeWarnings, withQuery } from "./api.js";
+import { changeWarnings, session, withQuery } from "./api.js";
 import { Alert, Button, html } from "./components.js";
 import { Field, explainError, firstInput, readFields } from "./fields.js";
 import { createStore, defaultVhost, route, vhosts } from "./state.js";
@@ -28,8 +28,8 @@ export function notify(note) {
 /**
  * Opens a form: {title, tenant, text, fields, action, danger, submit}. fields.js describes the fields. submit(values) returns
  * the notification to show. If it throws, the form stays open and shows the error, with its lines if it has any.
- * text may be a function that returns a
- * promise of the text; until it has settled, the form shows the text of waiting, and the action is disabled.
+ * action may be a function of what has been typed. text may be a function that returns a promise of the text; until that
+ * has settled, the form shows the text of waiting, and the action is disabled.
  *
  * The form names its tenant, which is by default that of the object whose page is open. null means that it has none.
  *
@@ -46,6 +46,9 @@ export function openForm(form) {
 }
 
 export const closeForm = () => dialog.set(null);
+
+/** Resolves when a question that follows a click may be answered. A double click thus does not agree to it. */
+export const secondThoughts = () => new Promise((resolve) => setTimeout(resolve, 600));
 
 /** Asks before a destructive action. run gets the guard of openForm. */
 export function confirm({ done, run, ...form }) {
@@ -84,7 +87,7 @@ function InSight({ tone, children }) {
 }
 
 function FormDialog({ form }) {
-  const { title, text, waiting = "Checking what would be lost…", action, danger, submit, cancellable, reload } = form;
+  const { title, text, waiting = "Checking what would be lost…", danger, submit, cancellable, reload } = form;
   const fields = (form.fields ?? []).filter(Boolean);
   const { tenant = fields.some((f) => f.name === "vhost") ? null : tenantOfPage() } = form;
   const element = useRef();
@@ -97,6 +100,7 @@ function FormDialog({ form }) {
   useLayoutEffect(() => {
     if (loads) text().then(setLoaded, (error) => setLoaded(`Failed to find out what this would do: ${error.message}`));
   }, []);
+  const action = typeof form.action === "function" ? form.action(values) : form.action;
   const shownText = loads ? (loaded ?? waiting) : text;
   const shown = fields.filter((field) => field.when?.(values) ?? true);
 
@@ -194,6 +198,10 @@ function Notification({ note }) {
 export function Dialogs() {
   const form = dialog.use();
   const note = toast.use();
+  const user = session.use();
+  useLayoutEffect(() => {
+    if (!user) closeForm(); // it would hide the login
+  }, [user]);
   return html`
     ${form && html`<${FormDialog} key=${form} form=${form} />`}
     <div class="notifications" role="status">${note && html`<${Notification} note=${note} />`}</div>`;

@@ -1,8 +1,8 @@
 // The dialog of every request that discards. The broker counts what would be lost, and enforces the number that the user has seen.
 import { request, withQuery } from "./api.js";
 import { Alert, html } from "./components.js";
-import { openForm } from "./dialogs.js";
-import { count, plural } from "./format.js";
+import { openForm, secondThoughts } from "./dialogs.js";
+import { count, describeOldest, plural } from "./format.js";
 
 /**
  * The response to dry_run=count; see DiscardPreview in the OpenAPI file.
@@ -11,6 +11,8 @@ import { count, plural } from "./format.js";
  * @property {boolean} [at_most]
  * @property {"discarded" | "unread" | "unrouted" | "remote"} fate
  * @property {number} [dead_letters]
+ * @property {number} [restored]
+ * @property {string} [oldest]
  * @property {number} [history]
  * @property {string} [uncounted]
  * @property {string[]} effects
@@ -33,9 +35,6 @@ import { count, plural } from "./format.js";
  */
 
 const anyNumber = -1;
-
-/** How long a repeated question cannot be answered, in ms, so that a double click does not agree to it. */
-const secondThoughts = 600;
 
 const verbs = {
   present: { discard: "discards", skip: "skips", leave: "leaves", make: "makes" },
@@ -76,9 +75,12 @@ function Dependent({ dependent: { kind, name, effect } }) {
 
 /** @param {{preview: Preview}} props */
 function Loss({ preview }) {
-  const { effects, dependents, more_dependents } = preview;
+  const { restored, oldest, dependents, more_dependents } = preview;
+  const effects = preview.effects.filter((effect) => !effect.startsWith("The rewind brings back")); // restored says that
   return html`
-    <p class="loss">This ${describeLoss(preview, verbs.present)}.</p>
+    ${restored > 0 && html`<p class="loss">This brings back ${plural(restored, "message")}, to be delivered again.</p>`}
+    ${(!restored || losesAny(preview)) && html`<p class="loss">This ${describeLoss(preview, verbs.present)}.</p>`}
+    ${oldest && html`<${Alert} tone="warning">${describeOldest(oldest)}<//>`}
     ${effects.length > 0 && html`<p>${effects.join(" ")}</p>`}
     ${
       dependents.length > 0 &&
@@ -114,7 +116,13 @@ async function send({ method = "DELETE", url, body, done, after }, shown, agreed
   } else if (!shown) {
     return `${done}. The number of discarded messages is unknown.`;
   }
-  return losesAny(lost) ? `${done}, and ${describeLoss(lost, verbs.past)}.` : `${done}.`;
+
+  const restored = Number(headers.get("X-Rewound"));
+  const outcomes = [
+    restored > 0 && `brought back ${plural(restored, "message")}`,
+    losesAny(lost) && describeLoss(lost, verbs.past),
+  ];
+  return `${[done, ...outcomes.filter(Boolean)].join(", and ")}.`;
 }
 
 /**
@@ -126,11 +134,9 @@ function fetchPreview({ method = "DELETE", url, body }) {
   return request(method, withQuery(target, { dry_run: "count" }), { body, timeout: 15000 });
 }
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-
 /**
  * @param {Discard} discard
- * @param {"first" | "afterForm" | "afterRefusal"} turn
+ * @param {"first" | "afterForm" | "afterRefusal" | "afterSilence"} turn
  */
 function ask(discard, turn) {
   const { title, vhost, action, text, typed } = discard;
@@ -140,7 +146,7 @@ function ask(discard, turn) {
 
   async function explain() {
     try {
-      [shown] = await Promise.all([fetchPreview(discard), turn !== "first" && pause(secondThoughts)]);
+      [shown] = await Promise.all([fetchPreview(discard), turn !== "first" && secondThoughts()]);
     } catch (error) {
       const isRefusal = error.status >= 400 && error.status < 500;
       if (isRefusal) return html`<${Alert}>${error.message}<//>`;
@@ -151,6 +157,7 @@ function ask(discard, turn) {
     agreed = shown.messages;
     return html`
       ${isAgain && html`<${Alert} tone="warning">Nothing was changed, because more messages have arrived than you had agreed to lose.<//>`}
+      ${turn === "afterSilence" && html`<${Alert} tone="warning">The broker did not answer, so the rewind may have taken effect. These are the numbers for another one.<//>`}
       <${Loss} preview=${shown} />
       ${text && html`<p>${text}</p>`}`;
   }
@@ -175,6 +182,7 @@ function ask(discard, turn) {
       try {
         return await send(discard, shown, whatever ? anyNumber : agreed);
       } catch (error) {
+        if (error.status === 0 && shown?.restored > 0) return ask(discard, "afterSilence");
         if (error.kind !== "would_discard") throw error;
         return ask(discard, "afterRefusal");
       }
@@ -189,14 +197,14 @@ function ask(discard, turn) {
 export const confirmDiscard = (discard) => ask(discard, "first");
 
 /**
- * Is the submit function of a form whose request discards only for some values. If nothing would be lost, it sends the
- * request and returns the notification. Otherwise it replaces the form with the question of confirmDiscard.
+ * Is the submit function of a form whose request discards or repeats messages only for some values. If it does neither,
+ * this sends the request and returns the notification. Otherwise it replaces the form with the question of confirmDiscard.
  * @param {Discard} discard
  * @returns {Promise<string | undefined>}
  */
 export async function submitOrConfirmDiscard(discard) {
   const preview = await fetchPreview(discard);
-  if (losesAny(preview)) return ask(discard, "afterForm");
+  if (losesAny(preview) || preview.restored > 0 || preview.oldest) return ask(discard, "afterForm");
   try {
     return await send(discard, preview, 0);
   } catch (error) {

@@ -1,4 +1,5 @@
 // Conversion of numbers, times and payloads to text.
+import { now } from "./clock.js";
 
 const integers = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 const decimals = new Intl.NumberFormat("en-US", { maximumFractionDigits: 1 });
@@ -40,7 +41,7 @@ export function duration(ms) {
 }
 
 /** Says how long ago a time in Unix milliseconds was. */
-export const age = (ms) => (ms > 0 ? `${duration(Date.now() - ms)} ago` : unknown);
+export const age = (ms) => (ms > 0 ? `${duration(now() - ms)} ago` : unknown);
 
 /** Formats Unix milliseconds in local time, in ISO order. */
 export function dateTime(ms) {
@@ -48,6 +49,13 @@ export function dateTime(ms) {
   if (!(ms > 0) || isNaN(date)) return unknown;
   return `${date.toLocaleString("sv-SE")}.${String(date.getMilliseconds()).padStart(3, "0")}`;
 }
+
+/**
+ * Says that the history does not reach back as far as a replay or a rewind asks for.
+ * @param {string} oldest an RFC 3339 time
+ */
+export const describeOldest = (oldest) =>
+  `The oldest stored message is from ${dateTime(Date.parse(oldest)).slice(0, 19)}, so the time before that is not covered.`;
 
 /** Describes how long a topic from the API keeps its messages. */
 export function retention({ retention_ms: ms, compacted }) {

@@ -41,11 +41,16 @@ function useAnswers(checks) {
  * Reports whether the user has all of some permissions in a tenant. configure, write and read each map kinds (queue,
  * exchange, topic, group or mqtt) to a name, as in {vhost, read: {queue: "orders"}}. The kind vhost stands for any name.
  */
-export function useAllowed({ vhost, configure, write, read }) {
+export const useAllowed = (needs) => useVerdict(needs) === true;
+
+/** Is the opposite of useAllowed, except that it is false too until the broker has answered. */
+export const useDenied = (needs) => useVerdict(needs) === false;
+
+function useVerdict({ vhost, configure, write, read }) {
   const checks = Object.entries({ configure, write, read }).flatMap(([permission, names]) =>
     Object.entries(names || {}).map(([kind, name]) => [vhost, permission, kind, name]),
   );
-  return useAnswers(checks)?.every(Boolean) ?? false;
+  return useAnswers(checks)?.every(Boolean);
 }
 
 /** Shows its children if useAllowed is true for its other properties. */

@@ -117,14 +117,14 @@ class Builder {
     return id;
   }
 
-  /** Adds an edge if the user sees both of its ends. */
+  /** Adds an edge if the user sees both of its ends. Only dead letters can return to where they come from. */
   connect(from, to, kind = "flow", key = "") {
-    if (!this.nodes.has(from) || !this.nodes.has(to) || from === to) return;
+    if (!this.nodes.has(from) || !this.nodes.has(to) || (from === to && kind !== "dead")) return;
 
     const id = `${from}\0${to}`;
     if (!this.edges.has(id)) this.edges.set(id, { from, to, kind, keys: [] });
     if (key) this.edges.get(id).keys.push(key);
-    this.targets.add(to);
+    if (from !== to) this.targets.add(to);
   }
 
   publishers(protocol) {
@@ -183,8 +183,9 @@ class Builder {
 
   addLogs() {
     const queues = new Map(this.lists.queues.map((q) => [q.name, q]));
-    // A shovel stands for the queue in which it collects from an MQTT filter.
-    const own = new Set(this.lists.shovels.filter((s) => s.src_protocol === "mqtt").map((s) => `shovel.${s.name}`));
+    // A shovel stands for the queue in which it collects from an exchange or an MQTT filter.
+    const collects = (shovel) => shovel.src_protocol === "mqtt" || shovel.src_exchange !== undefined;
+    const own = new Set(this.lists.shovels.filter(collects).map((s) => `shovel.${s.name}`));
     for (const topic of this.lists.topics.filter((t) => t.kind === "plain" && !own.has(t.name))) {
       const queue = topic.queue && queues.get(topic.name);
       const isStream = queue?.type === "stream";
@@ -204,7 +205,7 @@ class Builder {
 
   /** Adds the groups that are not a queue's own. Routes and shovels stand for theirs. */
   addGroups() {
-    const filters = new Set(this.lists.topics.filter((t) => t.kind === "filter").map((t) => t.name));
+    const filters = new Set(this.lists.topics.filter((t) => t.kind !== "plain").map((t) => t.name));
     const shovels = new Set(this.lists.shovels.map((s) => `shovel.${s.name}`));
     for (const group of this.lists.groups) {
       const shareName = group.name.split("/")[1];
@@ -377,6 +378,7 @@ class Builder {
     }
 
     if (protocol === "mqtt") return side === "src" ? this.filter(topic) : this.exchange("amq.topic");
+    if (side === "src" && exchange === "amq.topic") return this.filter(filterOfKey(shovel.src_exchange_key ?? ""));
     return (queue ?? topic) === undefined ? this.exchange(exchange ?? "") : logID(queue ?? topic);
   }
 
@@ -391,7 +393,8 @@ class Builder {
         figures: { behind: shovel.lag >= 0 ? shovel.lag : undefined },
       });
 
-      this.connect(this.endOf(shovel, "src"), id);
+      const key = shovel.src_exchange === "amq.topic" ? "" : shovel.src_exchange_key;
+      this.connect(this.endOf(shovel, "src"), id, "flow", key);
       if (!isWebhook) this.connect(id, this.endOf(shovel, "dest"));
       if (shovel.dead_letter_vhost === this.vhost) this.connect(id, logID(shovel.dead_letter_queue), "dead");
     }

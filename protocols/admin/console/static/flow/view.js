@@ -92,7 +92,7 @@ export function condense(graph, alone) {
   for (const { from, to, kind, keys } of graph.edges) {
     const edge = { from: boxOf.get(from), to: boxOf.get(to), kind, keys: new Set() };
     const id = `${edge.from}\0${edge.to}`;
-    if (edge.from === edge.to) continue;
+    if (edge.from === edge.to && from !== to) continue;
     if (!edges.has(id)) edges.set(id, edge);
     keys.forEach((key) => edges.get(id).keys.add(key));
   }
@@ -139,6 +139,13 @@ function curve(waypoints, from, to) {
   return `M${points[0].x},${points[0].y}${segments.join("")}`;
 }
 
+/** Returns a curve that leaves the bottom of a box and returns there, through the place that dagre has given its label. */
+function loop(label, { x, y }) {
+  const bottom = y + box.height / 2;
+  const depth = bottom + (Math.max(label.y - bottom, 12) * 4) / 3;
+  return `M${x + 48},${bottom}C${x + 56},${depth} ${x - 56},${depth} ${x - 48},${bottom}`;
+}
+
 /** Returns {width, height, places, edges} for the result of condense. places has the centre of each box by its ID. */
 export function layOut({ boxes, edges }) {
   const stages = [...new Set(boxes.map(({ members }) => kinds[members[0].kind].stage))].sort();
@@ -175,7 +182,10 @@ export function layOut({ boxes, edges }) {
     places: new Map(graph.nodes().map((id) => [id, graph.node(id)])),
     edges: graph.edges().map((ends) => ({
       ...graph.edge(ends),
-      d: curve(graph.edge(ends).points, graph.node(ends.v), graph.node(ends.w)),
+      d:
+        ends.v === ends.w
+          ? loop(graph.edge(ends), graph.node(ends.v))
+          : curve(graph.edge(ends).points, graph.node(ends.v), graph.node(ends.w)),
     })),
   };
 }

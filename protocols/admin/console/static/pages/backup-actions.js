@@ -22,7 +22,9 @@ function checkComplete({ error, damaged_files: damaged = [] }) {
   if (error) throw new Error(`The backup is incomplete: ${error}`);
   if (damaged.length === 0) return;
 
-  const failure = new Error(`The backup has ${plural(damaged.length, "damaged file")}:`);
+  const failure = new Error(
+    `The backup has ${plural(damaged.length, "damaged file")}. To repair it, take a full backup to the object store, as with trivium backup --bucket --full. The files are:`,
+  );
   failure.lines = damaged;
   throw failure;
 }
@@ -46,10 +48,21 @@ export function takeBackup({ bucket }) {
         when: toDirectory,
         check: (directory) => !directory.startsWith("/") && "Directory must be an absolute path, which begins with /.",
       },
+      {
+        name: "full",
+        label: "Full backup",
+        type: "checkbox",
+        value: false,
+        help: "Stores all files again, which replaces damaged ones. The first backup after Verify has found damage is always full.",
+        when: (v) => !toDirectory(v),
+      },
       rateField,
     ],
     async submit(v, _, signal) {
-      const body = { ...(toDirectory(v) ? { directory: v.directory } : { bucket: true }), rate: apiRate(v.rate) };
+      const body = {
+        ...(toDirectory(v) ? { directory: v.directory } : { bucket: true, full: v.full }),
+        rate: apiRate(v.rate),
+      };
       const backup = await request("POST", "backup", { body, signal, timeout: 0 });
       checkComplete(backup);
 

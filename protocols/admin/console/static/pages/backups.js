@@ -1,6 +1,6 @@
 // The schedule of backups, and those in the object store.
-import { hasRole, useApi } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Loaded, Muted, Table, html, numberColumn } from "../components.js";
+import { hasRole, request, useApi, usePolling } from "../api.js";
+import { Alert, Badge, Button, Card, Empty, Facts, Loaded, Muted, Table, html, numberColumn } from "../components.js";
 import { bytes, dateTime, duration } from "../format.js";
 import { downloadBackup, takeBackup, verifyBackup } from "./backup-actions.js";
 
@@ -25,10 +25,18 @@ function facts({ bucket, interval_seconds, keep, next_at, running, last_success:
   ];
 }
 
+/** Resolves to {rows} or {failure}. An outage of the object store says nothing about the rest of the page. */
+function listBackups(signal) {
+  return request("GET", "backups", { signal, timeout: 60000 }).then(
+    (rows) => ({ rows }),
+    (error) => (error.status >= 500 ? { failure: error.message } : Promise.reject(error)),
+  );
+}
+
 function StoredBackups() {
   const state = (b) =>
     b.error
-      ? html`<${Badge} tone="bad">incomplete<//> <${Muted}>${b.error}<//>`
+      ? html`<${Badge} tone="bad">${b.damaged ? "damaged" : "incomplete"}<//> <${Muted}>${b.error}<//>`
       : html`<${Badge} tone="good">complete<//>`;
   const columns = [
     { title: "Backup", cell: (b) => html`<span class="name">${b.id}</span>` },
@@ -40,8 +48,8 @@ function StoredBackups() {
   const newestFirst = (rows) => rows.toSorted((a, b) => b.id.localeCompare(a.id));
   const empty = html`<${Empty} title="No backups in the object store" />`;
   return html`
-    <${Loaded} result=${useApi("backups", 60000, { timeout: 60000 })}>
-      ${(rows) => html`<${Table} columns=${columns} rows=${newestFirst(rows)} rowKey=${(b) => b.id} empty=${empty} />`}
+    <${Loaded} result=${usePolling(listBackups, [], 60000)}>
+      ${({ rows, failure }) => (failure ? html`<${Alert}>The backups in the object store cannot be listed: ${failure}<//>` : html`<${Table} columns=${columns} rows=${newestFirst(rows)} rowKey=${(b) => b.id} empty=${empty} />`)}
     <//>`;
 }
 

@@ -22,8 +22,7 @@ function describe({ paused, active, waiting, held, imbalance, step, steps }) {
 
 const shownSteps = 5;
 
-async function describePlan() {
-  const { steps, held } = await request("GET", "cluster/rebalance/plan", { timeout: 60000 });
+function describePlan({ steps, held }) {
   const limit = held ? ` It cannot go further: ${held}.` : "";
   if (steps.length === 0) return `There is no step to take.${limit}`;
 
@@ -33,13 +32,19 @@ async function describePlan() {
 }
 
 function startRebalance() {
+  let plan;
   openForm({
     title: "Rebalance the cluster?",
-    text: describePlan,
+    async text() {
+      plan = await request("GET", "cluster/rebalance/plan", { timeout: 60000 });
+      return describePlan(plan);
+    },
     waiting: "Planning the steps…",
     action: "Rebalance",
     async submit() {
       const { rebalance } = await request("POST", "cluster/rebalance");
+      if (plan?.steps.length === 0 && !rebalance.step) return "Nothing was moved, because there is no step to take.";
+
       const isHeldUp = rebalance.paused || rebalance.waiting;
       return isHeldUp ? describe(rebalance) : "Started balancing. The card Load shows its progress.";
     },

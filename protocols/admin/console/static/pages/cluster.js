@@ -33,17 +33,25 @@ export function Nodes() {
     <//>`;
 }
 
-function drain({ name, draining }) {
+/** Returns the word for a node that may not lead. */
+function drainState({ removal, leads }) {
+  if (removal) return "being removed";
+  return leads.length > 0 ? "draining" : "drained";
+}
+
+function drain({ name, draining }, nodes) {
+  const isLast = nodes.every((other) => other.name === name || other.draining);
+  const effect = isLast
+    ? "No node can take over its groups, because all others are drained. Resume one of them first."
+    : "Other nodes take over its groups until you resume it. Its clients stay connected.";
   openForm({
     title: draining ? `Let node ${name} lead again?` : `Drain node ${name}?`,
-    text: draining
-      ? "The node can be elected leader again."
-      : "Other nodes take over its groups until you resume it. Its clients stay connected.",
+    text: draining ? "The node can be elected leader again." : effect,
     action: draining ? "Resume" : "Drain",
     fields: [
       !draining && {
         name: "force",
-        label: "Drain even if a group needs this node for its quorum",
+        label: isLast ? "Drain all nodes" : "Drain even if a group needs this node for its quorum",
         type: "checkbox",
         value: false,
         apiName: "--force",
@@ -118,7 +126,7 @@ function Members({ cluster }) {
   const state = (n) => html`
     <span class="badges">
       <${Badge} tone=${stateTones[n.state] ?? "warn"}>${stateTones[n.state] === "good" ? "up" : n.state}<//>
-      ${n.draining && html`<${Badge} tone="warn">${n.removal ? "being removed" : "draining"}<//>`}
+      ${n.draining && html`<${Badge} tone="warn">${drainState(n)}<//>`}
       ${n.disk_low && html`<${Badge} tone="bad">low disk<//>`}
       ${n.disk_slow && html`<${Badge} tone="warn">slow disk<//>`}
       ${n.settings_mismatches && html`<span title=${n.settings_mismatches.join("\n")}><${Badge} tone="warn">settings differ<//></span>`}
@@ -140,7 +148,7 @@ function Members({ cluster }) {
           n.removal
             ? html`<${Button} variant="quiet" onClick=${() => cancelRemoval(n)}>Cancel removal<//>`
             : html`
-        ${(n.draining || stateTones[n.state] !== "bad") && html`<${Button} variant="quiet" onClick=${() => drain(n)}>${n.draining ? "Resume" : "Drain"}<//>`}
+        ${(n.draining || stateTones[n.state] !== "bad") && html`<${Button} variant="quiet" onClick=${() => drain(n, cluster.nodes)}>${n.draining ? "Resume" : "Drain"}<//>`}
         <${Button} variant="quiet" icon="trash" label="Remove node ${n.name}" onClick=${() => remove(n)} />`,
       },
   ];

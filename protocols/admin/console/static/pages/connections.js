@@ -18,10 +18,10 @@ import {
   numberColumn,
   vhostColumn,
 } from "../components.js";
-import { confirm } from "../dialogs.js";
+import { openForm } from "../dialogs.js";
 import { bytes, count, dateTime, duration, rate } from "../format.js";
 import { mayManageClientOf } from "../permissions.js";
-import { navigate, selectedVhost } from "../state.js";
+import { navigate, route, selectedVhost } from "../state.js";
 
 const isTable = (value) => value?.constructor === Object;
 const byteRate = (n) => (n == null ? rate(n) : `${bytes(Math.round(n))}/s`);
@@ -32,16 +32,26 @@ function ProtocolVersion({ connection: c }) {
 }
 
 function close(c) {
-  confirm({
+  const client = [
+    `The client ${clientName(c)}`.trim(),
+    c.user && `of the user ${c.user}`,
+    `at ${c.peer_host}:${c.peer_port}`,
+  ];
+  openForm({
     title: "Close the connection?",
     tenant: c.vhost,
-    text: `The client at ${c.peer_host}:${c.peer_port} is disconnected, and its unacknowledged messages are redelivered. It may reconnect.`,
+    text: `${client.filter(Boolean).join(" ")} is disconnected, and its unacknowledged messages are redelivered. It may reconnect.`,
     action: "Close connection",
-    done: "Closed the connection.",
-    run: () =>
-      request("DELETE", path`connections/${c.name}`, { headers: { "X-Reason": "Closed from the web console" } }).then(
-        () => navigate("connections"),
-      ),
+    danger: true,
+    async submit() {
+      const headers = { "X-Reason": "Closed from the web console" };
+      const outcome = await request("DELETE", path`connections/${c.name}`, { headers }).then(
+        () => "Closed the connection.",
+        (error) => (error.status === 404 ? "The connection had ended already." : Promise.reject(error)),
+      );
+      if (route.get().segments.length > 1) navigate("connections");
+      return outcome;
+    },
   });
 }
 

@@ -42,6 +42,11 @@ export function delayedStat({ delayed_retry, messages_delayed }) {
   return (delayed_retry || messages_delayed > 0) && ["Delayed", count(messages_delayed), "waiting for a retry"];
 }
 
+/** Returns the item of Stats for the dead letters that wait for their target, if there are any. */
+export function deadLetterStat({ messages_dead_lettering: waiting }) {
+  return waiting > 0 && ["Dead letters", count(waiting), "wait for their target, and count as unacknowledged"];
+}
+
 /** Formats the value of an element of effective_settings. */
 function settingText({ value, unit }) {
   if (typeof value === "boolean") return value ? "Yes" : "No";

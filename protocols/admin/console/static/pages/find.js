@@ -18,8 +18,9 @@ import {
 import { count, dateTime, plural } from "../format.js";
 import { usePageTenant, vhosts } from "../state.js";
 import { deathReason } from "./deaths.js";
-import { preview } from "../payload/viewer.js";
-import { MessageDetails, settledOrDead } from "./messages.js";
+import { Preview } from "../payload/viewer.js";
+import { settledOrDead, states as queueStates } from "./message-states.js";
+import { MessageDetails } from "./messages.js";
 import { SearchError, SearchForm, useSearch } from "./search.js";
 
 const inputs = [
@@ -51,7 +52,7 @@ const groupKinds = {
 
 const states = {
   ready: { text: "Waiting", tone: "accent" },
-  unacked: { text: "Held", tone: "warn", title: "Delivered and not yet acknowledged" },
+  unacked: { text: "Held", tone: "warn", title: queueStates.unacked.title },
   delayed: { text: "Waiting for a retry", tone: "warn" },
   settled: {
     text: "Settled",
@@ -93,9 +94,18 @@ function Consumer({ group: { state, consumer: c } }) {
     <${Muted}>${[c.user_provided_name, c.user, c.peer_host].filter(Boolean).join(" · ")}<//>`;
 }
 
+/** Says what "Settled" can mean, since a queue does not remember how a message has left it. */
+function settledNote({ kind, may_be_dead_lettered }) {
+  if (kind !== "queue" && kind !== "share") return "";
+  return may_be_dead_lettered
+    ? "acknowledged or purged, or its dead letter is no longer stored"
+    : "acknowledged, rejected, expired, dropped or purged";
+}
+
 function GroupRow({ vhost, group: g, letter, state }) {
   const page = { share: "queues", kafka: "groups", session: "sessions" }[g.kind];
   const notes = [
+    state === states.settled && settledNote(g),
     g.filter && `subscribed to ${g.filter}`,
     g.offline && "offline",
     g.failed_deliveries && `delivery failed ${plural(g.failed_deliveries, "time")}`,
@@ -130,7 +140,7 @@ function Copy({ vhost, copy: m, copies, isWhole }) {
         <${Muted}>${m.topic_kind && `partition ${m.partition}, offset ${count(m.offset)} · `}arrived ${dateTime(m.arrived)}<//>
       </div>
       <button type="button" class="summary" aria-expanded=${open} title="Payload and properties" onClick=${() => setOpen(!open)}>
-        <${Icon} name=${open ? "chevron-down" : "chevron-right"} /><span class="clipped">${preview(m) || "Empty payload"}</span>
+        <${Icon} name=${open ? "chevron-down" : "chevron-right"} /><span class="clipped">${m.payload_bytes ? html`<${Preview} message=${m} />` : "Empty payload"}</span>
       </button>
       ${open && html`<div class="details"><${MessageDetails} message=${m} /></div>`}
       <table class="table">

@@ -22,7 +22,8 @@ import { confirmDiscard } from "../discard.js";
 import { count } from "../format.js";
 import { Allowed } from "../permissions.js";
 import { inSelectedVhost, navigate } from "../state.js";
-import { PositionBar, committedOffset, rewindGroup, rewindObstacle, withoutCommit } from "./log.js";
+import { PositionBar, committedOffset, missedMessages, withoutCommit } from "./log.js";
+import { rewindGroup, rewindObstacle } from "./rewind.js";
 
 function State({ group }) {
   return group.members ? html`<${Badge} tone="good">active<//>` : html`<${Badge}>no members<//>`;
@@ -117,7 +118,7 @@ export function KafkaGroup({ args: [vhost, name] }) {
         <//>`
       }>
       <${Loaded} result=${result}>${() => html`
-        <${Stats} items=${[["Lag", lagOf(g), lagNote(g)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
+        <${Stats} items=${[["Lag", lagOf(g), [lagNote(g), missedMessages(g.partitions)].filter(Boolean).join(", ")], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
         <${Card} title="Offsets"><${PagedTable} columns=${partitions} rows=${g.partitions} noun="partitions" empty=${html`<${Empty} title="No committed offsets" />`} /><//>
         <${Card} title="Members"><${Table} columns=${members} rows=${g.member_details} empty=${html`<${Empty} icon="users-round" title="No members" />`} /><//>`}
       <//>

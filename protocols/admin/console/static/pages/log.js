@@ -21,12 +21,11 @@ import {
   numberColumn,
 } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { submitOrConfirmDiscard } from "../discard.js";
 import { filterID, logID } from "../flow/model.js";
 import { bytes, count, plural, rate, retention, sum } from "../format.js";
 import { Allowed, useAllowed } from "../permissions.js";
 import { route } from "../state.js";
-import { PauseButton, delayedStat, deliveryFacts } from "./delivery.js";
+import { PauseButton, deadLetterStat, delayedStat, deliveryFacts } from "./delivery.js";
 import { Bindings } from "./exchanges.js";
 import { FlowLink } from "./flow.js";
 import { MessageBrowser, publishMessage } from "./messages.js";
@@ -42,6 +41,7 @@ import {
   purgeQueue,
   spaceStat,
 } from "./queues.js";
+import { rewindGroup, rewindObstacle } from "./rewind.js";
 import { TopicSettings } from "./topic-settings.js";
 import { MoveActions } from "./moves.js";
 import { WaitingForTransaction } from "./transactions.js";
@@ -60,56 +60,6 @@ const seriesColors = { queue: "amqp", share: "accent", route: "good", replay: "a
 const groupKey = (group) =>
   [group.kind, group.topic_kind, group.name, group.kind === "replay" && group.consumers[0].connection_name].join("\0");
 const logLength = (partitions) => sum(partitions, (p) => p.end_offset - p.start_offset);
-
-/** Moves a group to another position. topic restricts a Kafka group to one of its topics. */
-export function rewindGroup({ vhost, name, kafka, topic }) {
-  openForm({
-    title: `Rewind ${name}`,
-    text:
-      "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them." +
-      " If messages would be lost, you are asked first." +
-      (kafka
-        ? " Give its consumers auto.offset.reset=earliest, or they skip to the end if retention passes that position first."
-        : ""),
-    action: "Rewind",
-    danger: true,
-    fields: [
-      {
-        name: "to",
-        label: "New position",
-        options: { start: "Oldest message", time: "A point in time", offset: "An offset", end: "End of the log" },
-      },
-      {
-        name: "time",
-        label: "Time",
-        help: kafka ? "By the messages' timestamps." : "By the messages' arrival in this queue.",
-        type: "datetime-local",
-        required: true,
-        when: (v) => v.to === "time",
-      },
-      { name: "offset", label: "Offset", type: "number", min: 0, required: true, when: (v) => v.to === "offset" },
-    ],
-    submit({ to, time, offset }) {
-      const position = { time: time && new Date(time).toISOString(), offset }[to] ?? to;
-      return submitOrConfirmDiscard({
-        title: `Rewind ${name}?`,
-        vhost,
-        action: "Rewind",
-        method: "POST",
-        url: path`groups/${vhost}/${name}/rewind`,
-        body: { to: position, topic, kind: kafka ? "kafka" : undefined, discard: true },
-        done: `Moved ${name}`,
-      });
-    },
-  });
-}
-
-/** Says why a group cannot be rewound, or returns "". members counts only those of a Kafka consumer group. */
-export function rewindObstacle({ exclusive, members, isEmpty }) {
-  if (exclusive) return "The queue is exclusive";
-  if (members > 0) return "Stop the consumers to rewind";
-  return isEmpty ? "No history to rewind to" : "";
-}
 
 /** Draws a log from its oldest to its newest message, divided at a group's position. */
 export function PositionBar({ length, lag, unacked = 0 }) {
@@ -146,6 +96,12 @@ export const committedOffset = (partition) => (partition?.no_commit ? "No commit
 /** Says in how many partitions a Kafka group has no offset, if there are any. All their messages are in its lag. */
 export const withoutCommit = (partitions) => partitions > 0 && `${plural(partitions, "partition")} without a commit`;
 
+/** Says how many messages were deleted before a Kafka group had read them, if there are any. They are not in its lag. */
+export function missedMessages(partitions) {
+  const missed = sum(partitions, (p) => p.missed ?? 0);
+  return missed > 0 && `${plural(missed, "message")} deleted unread`;
+}
+
 function GroupRows({ log, group, exclusive }) {
   const { partitions, kind } = group;
   const page = {
@@ -170,7 +126,7 @@ function GroupRows({ log, group, exclusive }) {
             ${groupKinds[kind]} · ${group.members ? plural(group.members, "consumer") : "no consumers"}${hidden > 0 && ` (${count(hidden)} not shown)`}
             ${group.topic_kind !== log.kind && html`<span title="Shared MQTT subscriptions to this name read a copy of the messages, with its own offsets."> · own log</span>`}
           </small>
-          ${uncommitted && html`<small>${uncommitted}</small>`}
+          ${[uncommitted, missedMessages(partitions)].filter(Boolean).map((note) => html`<small>${note}</small>`)}
         </td>
         <td class="w-25 wide"><${PositionBar} length=${logLength(partitions)} lag=${group.lag} unacked=${group.messages_unacknowledged} /></td>
         <td class="text-end wide" title=${partitions.map((p) => `partition ${p.partition}: ${committedOffset(p)}`).join("\n")}>
@@ -184,7 +140,7 @@ function GroupRows({ log, group, exclusive }) {
             html`
             <${Allowed} vhost=${log.vhost} ...${kind === "kafka" ? { read: { group: group.name, topic: log.name } } : { read: { queue: group.name }, configure: { queue: group.name } }}>
               <${Button} icon="rewind" label="Rewind ${group.name}" disabled=${Boolean(obstacle)}
-                onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>
+                onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined, consumers: group.members })}>Rewind<//>
               ${obstacle && html`<small>${obstacle}</small>`}
             <//>`
           }
@@ -339,6 +295,7 @@ function LogPage({ vhost, name, kind, parent }) {
     !exclusive;
   const backlog = hasDepth && hasBacklog({ ...queue, messages_ready: ready });
   const hasDeadLetters = queue?.effective_settings.some((setting) => setting.name === "dead-letter-exchange");
+  const statesUrl = withQuery(`${url}/states`, { kind });
   const progress = [log?.messages, ownGroup?.lag, unacked, queue?.messages_delayed].join();
   const shareGroups =
     log?.group_details.filter(
@@ -377,6 +334,7 @@ function LogPage({ vhost, name, kind, parent }) {
             count(unacked),
             `${rate(queue.message_stats?.ack_details.rate)} acknowledged, ${rate(queue.message_stats?.reject_details?.rate)} rejected, ${rate(queue.message_stats?.redeliver_details.rate)} redelivered`,
           ],
+          hasDepth && deadLetterStat(queue),
           hasDepth && backlogStat(queue),
           [
             "Publish rate",
@@ -402,13 +360,14 @@ function LogPage({ vhost, name, kind, parent }) {
           messages: (readable || route.get().query.tab === "messages") && [
             "Messages",
             () =>
-              html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions}
+              html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} statesUrl=${statesUrl} partitions=${log.partitions}
                 progress=${progress} transaction=${log.open_transaction} hasDeadLetters=${hasDeadLetters} />`,
           ],
           search: readable && [
             "Search",
             () =>
-              html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} hasDeadLetters=${hasDeadLetters} />`,
+              html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} isQueue=${Boolean(hasDepth)}
+                statesUrl=${statesUrl} progress=${progress} hasDeadLetters=${hasDeadLetters} />`,
           ],
           bindings: log.kind === "plain" &&
             !isShare && [

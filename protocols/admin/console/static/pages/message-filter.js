@@ -36,15 +36,27 @@ export const filterFields = [
     when: (v) => v.by !== "all",
     help: "The other messages stay as they are.",
   },
+  { name: "matchCase", label: "Match case", type: "checkbox", value: false, when: (v) => v.by === "text" },
 ];
 
 /**
  * Returns the API's filter for the values of filterFields.
- * @param {{by: string, part?: string, operator?: string, value?: string}} values
+ * @param {{by: string, part?: string, operator?: string, value?: string, matchCase?: boolean}} values
  */
-export function filterOf({ by, part, operator, value }) {
+export function filterOf({ by, part, operator, value, matchCase }) {
   if (by === "all") return {};
+  if (by === "text") return { text: value, ...(!matchCase && { ignore_case: true }) };
+  return { [by]: by === "key" ? value : [{ name: part, value, ...(operator !== "=" && { operator }) }] };
+}
+
+/** Describes the values of filterFields to the user. */
+export function describeFilter({ by, part, operator, value, matchCase }) {
+  const comparison = `${part} ${operators[operator].toLowerCase()} “${value}”`;
   return {
-    [by]: by === "text" || by === "key" ? value : [{ name: part, value, ...(operator !== "=" && { operator }) }],
-  };
+    all: "None",
+    text: `The text “${value}”${matchCase ? " in this case" : ""}`,
+    key: `The key “${value}”`,
+    headers: `The header ${comparison}`,
+    fields: `The JSON field ${comparison}`,
+  }[by];
 }

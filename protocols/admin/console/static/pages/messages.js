@@ -18,32 +18,19 @@ import {
 } from "../components.js";
 import { openForm } from "../dialogs.js";
 import { bytes, count, dateTime, plural } from "../format.js";
-import { Payload, preview } from "../payload/viewer.js";
+import { Payload, Preview } from "../payload/viewer.js";
 import { DeathHistory, isDeathHistory } from "./deaths.js";
+import { settledOrDead, states, useCurrentStates } from "./message-states.js";
 
 const pageSize = 50;
 const tailLength = 200;
 const tailInterval = 1000;
 
-const states = {
-  ready: { text: "Ready", tone: "accent", title: "Waiting for a consumer" },
-  delayed: { text: "Delayed", tone: "warn", title: "Waiting for its retry" },
-  unacked: { text: "Unacked", tone: "warn", title: "Delivered and not yet acknowledged" },
-  settled: {
-    text: "Settled",
-    tone: "neutral",
-    title:
-      "No longer in the queue: acknowledged, rejected, expired, dropped or purged. The log keeps it until its retention ends.",
-  },
-};
-
-/** A queue does not remember how a message has left it. */
-export const settledOrDead = {
-  text: "Settled or dead-lettered",
-  tone: "neutral",
-  title:
-    "No longer in the queue, which has a dead-letter exchange. Find a message shows its dead letter, if you may read that.",
-};
+/** AMQP takes the headers CC and BCC for further routing keys. */
+function checkRoutingHeaders(headers) {
+  const wrong = ["CC", "BCC"].find((name) => name in headers && !Array.isArray(headers[name]));
+  return wrong && `The header ${wrong} must be a list of further routing keys, such as ["audit"].`;
+}
 
 /** Publishes to an exchange, or to a queue or topic through the default exchange. */
 export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
@@ -60,7 +47,13 @@ export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
       { name: "payload", label: "Payload", type: "textarea" },
       { name: "encoding", label: "Payload encoding", options: { string: "Text", base64: "Base64" } },
       { name: "contentType", label: "Content type", placeholder: "application/json" },
-      { name: "headers", label: "Headers", type: "json", placeholder: '{"trace-id": "42"}' },
+      {
+        name: "headers",
+        label: "Headers",
+        type: "json",
+        placeholder: '{"trace-id": "42"}',
+        check: checkRoutingHeaders,
+      },
     ],
     async submit({ key = queue, payload, encoding, contentType, headers }) {
       const properties = {
@@ -119,7 +112,7 @@ function MessageRow({ message: m, showPartition, showState, showArrival, hasDead
       ${showArrival && html`<td class="text-nowrap"><${Muted}>${dateTime(m.arrived)}<//></td>`}
       <td><${Protocol} name=${m.protocol} /></td>
       <td class="clipped key">${m.key || m.routing_key}</td>
-      <td class="clipped preview">${preview(m)}</td>
+      <td class="clipped preview"><${Preview} message=${m} /></td>
       <td class="text-end"><${Muted}>${bytes(m.payload_bytes)}<//></td>
       ${showState && html`<td>${state && html`<${Badge} tone=${state.tone} title=${state.title}>${state.text}<//>`}</td>`}
     <//>`;
@@ -187,51 +180,17 @@ function useMessages(url, query, reload) {
   return result;
 }
 
-const positionOf = (m) => `${m.partition}:${m.offset}`;
-
-/** The most messages that one request returns. */
-const maxStates = 500;
-
-/**
- * Returns messages with their current states, which it reads again whenever progress changes. Only the user's own change,
- * such as a rewind, can bring a settled message back.
- */
-function useCurrentStates(url, messages, progress) {
-  const changes = useChanges();
-  const [known, setKnown] = useState({ changes, states: new Map() });
-  const isOutdated = known.changes !== changes;
-  const current = messages.map((m) => ({ ...m, state: known.states.get(positionOf(m)) ?? m.state }));
-
-  useEffect(() => {
-    const open = current.filter((m) => m.state && (isOutdated || m.state !== "settled"));
-    const firsts = open.filter(
-      (m) => !open.some((other) => other.partition === m.partition && other.offset < m.offset),
-    );
-    if (firsts.length === 0) return;
-
-    const abort = new AbortController();
-    const query = { cursor: firsts.map(positionOf).join(), count: maxStates, truncate: 0 };
-    const keep = ({ messages: read }) => {
-      const states = [...current, ...read].map((m) => [positionOf(m), m.state]);
-      setKnown({ changes, states: new Map(states) });
-    };
-    request("GET", withQuery(url, query), { signal: abort.signal }).then(keep, () => {}); // the page reports a broker that fails
-    return () => abort.abort();
-  }, [url, progress, changes]);
-  return current;
-}
-
 /**
  * progress is a text that changes when the messages of the log or their states may have changed. transaction is the
  * log's open Kafka transaction, if there is one.
  */
-export function MessageBrowser({ url, partitions, progress, transaction, hasDeadLetters }) {
+export function MessageBrowser({ url, statesUrl, partitions, progress, transaction, hasDeadLetters }) {
   const [form, setForm] = useState({ mode: "last", offset: "0", time: "", partition: "" });
   const [query, setQuery] = useState({ from: "last", cursors: [] });
   const changes = useChanges();
   const [retries, setRetries] = useState(0);
   const result = useMessages(url, query, changes + retries);
-  const shown = useCurrentStates(url, result.data?.messages ?? [], progress);
+  const shown = useCurrentStates(statesUrl, result.data?.messages ?? [], progress);
   useEffect(() => {
     if (result.data?.messages.length === 0 && !query.live) setRetries(retries + 1);
   }, [progress]);
@@ -262,7 +221,7 @@ export function MessageBrowser({ url, partitions, progress, transaction, hasDead
         <div class="actions">
           <select class="form-select form-select-sm" aria-label="Start from" value=${form.mode} onChange=${edit("mode", true)}>
             <option value="last">Newest messages</option><option value="start">Oldest messages</option>
-            <option value="offset">From offset</option><option value="time">From time</option>
+            <option value="offset">From offset</option><option value="time">From time of publish</option>
           </select>
           ${form.mode === "offset" && html`<input class="form-control form-control-sm" type="number" min="0" required aria-label="Offset" value=${form.offset} onInput=${edit("offset")} />`}
           ${form.mode === "time" && html`<input class="form-control form-control-sm" type="datetime-local" step="1" required aria-label="Time" value=${form.time} onInput=${edit("time")} />`}

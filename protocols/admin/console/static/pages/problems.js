@@ -61,7 +61,9 @@ export function PageProblems({ segments }) {
   const hasObjects = Object.values(pages)
     .map((page) => page({}))
     .some((to) => to[0] === segments[0] && to.length === segments.length);
-  const { data } = useApi(hasObjects ? (segments.length > 1 ? path`problems/${segments[1]}` : "problems") : null, 5000);
+  const selected = selectedVhost.use();
+  const vhost = segments[1] ?? (segments[0] !== "cluster" && selected);
+  const { data } = useApi(hasObjects ? (vhost ? path`problems/${vhost}` : "problems") : null, 5000);
   const own = data?.filter((p) => pages[p.object_type] && address(pages[p.object_type](p)) === address(segments));
   return own?.length > 0 && html`<${ProblemList} problems=${own} />`;
 }

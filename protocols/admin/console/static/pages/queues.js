@@ -159,7 +159,10 @@ function createQueue() {
 export const hasBacklog = (queue) =>
   !queue.exclusive &&
   queue.type !== "stream" &&
-  (queue.messages_ready > 0 || queue.messages_delayed > 0 || queue.message_stats?.publish_details?.rate > 0);
+  (queue.messages_ready > 0 ||
+    queue.messages_delayed > 0 ||
+    queue.messages_dead_lettering > 0 ||
+    queue.message_stats?.publish_details?.rate > 0);
 
 export function purgeQueue({ vhost, name }) {
   confirmDiscard({

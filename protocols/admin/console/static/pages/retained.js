@@ -17,7 +17,7 @@ import {
 } from "../components.js";
 import { confirmDiscard } from "../discard.js";
 import { bytes, count, dateTime } from "../format.js";
-import { Payload, preview } from "../payload/viewer.js";
+import { Payload, Preview } from "../payload/viewer.js";
 import { Allowed } from "../permissions.js";
 import { route, setQuery, usePageTenant } from "../state.js";
 import { ExpandableRow } from "./messages.js";
@@ -63,7 +63,7 @@ function Row({ vhost, message: m }) {
   }
   return html`
     <${ExpandableRow} label=${html`<span class="name">${m.topic}</span>`} columns="6" details=${() => html`<${Payload} message=${m} />`}>
-      <td class="clipped preview">${preview(m)}</td>
+      <td class="clipped preview"><${Preview} message=${m} /></td>
       <td class="text-end">${m.qos}</td>
       <td class="text-end"><${Muted}>${bytes(m.payload_bytes)}<//></td>
       <td class="text-nowrap"><${Muted}>${m.expires_at ? dateTime(m.expires_at) : "Never"}<//></td>

@@ -16,6 +16,7 @@ import {
   numberColumn,
 } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
+import { plural } from "../format.js";
 import { withMatches } from "../matches.js";
 import { create, openEditor } from "../objects.js";
 import { defaultVhost, navigate } from "../state.js";
@@ -56,6 +57,12 @@ const editRole = (name) =>
     },
   }));
 
+/** Resolves to a sentence with the number of local users that have a role. */
+async function describeHolders(role) {
+  const users = await request("GET", "users?columns=roles", { timeout: 60000 });
+  return `It is given to ${plural(users.filter((user) => user.roles?.includes(role)).length, "local user")}.`;
+}
+
 function deleteRole({ name }) {
   const { text, run } = accessChange(
     "Everyone with this role loses its permissions and tags, also on open connections.",
@@ -64,7 +71,7 @@ function deleteRole({ name }) {
   );
   confirm({
     title: `Delete ${name}?`,
-    text,
+    text: async () => (await Promise.all([describeHolders(name), text()])).join(" "),
     action: "Delete",
     done: `Deleted ${name}.`,
     run: () => run().then(() => navigate("roles")),

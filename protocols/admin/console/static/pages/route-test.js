@@ -1,4 +1,5 @@
 // Shows where a routing key or MQTT topic leads, without publishing.
+import { useLayoutEffect, useRef } from "../lib/preact-hooks.js";
 import { path, useApi, withQuery } from "../api.js";
 import {
   Alert,
@@ -17,7 +18,7 @@ import {
   html,
 } from "../components.js";
 import { route, setQuery, usePageTenant } from "../state.js";
-import { SubscriptionFilter } from "./subscription-denial.js";
+import { ExactName, SubscriptionFilter } from "./subscription-denial.js";
 
 const kinds = {
   queue: ["Queue", "queues"],
@@ -26,6 +27,7 @@ const kinds = {
   exchange_log: ["Exchange log", "topics"],
 };
 const ways = { binding: "A binding", name: "Its name", filter: "Its topic filter" };
+const storages = { session: "The session", share: "Its share group", memory: "Nowhere: delivered from memory" };
 
 function Result({ vhost, url, client, exchange }) {
   const result = useApi(url, 0);
@@ -47,7 +49,9 @@ function Result({ vhost, url, client, exchange }) {
     {
       title: "Binding key",
       cell: (s) =>
-        s.alternate ? html`<${Muted}>No binding matches: alternate exchange<//>` : html`<code>${s.routing_key}</code>`,
+        s.alternate
+          ? html`<${Muted}>No binding matches: alternate exchange<//>`
+          : html`<${ExactName} name=${s.routing_key} />`,
     },
     {
       title: "To",
@@ -57,17 +61,24 @@ function Result({ vhost, url, client, exchange }) {
     { title: "Arguments", cell: (s) => html`<${Pairs} of=${s.arguments} />` },
   ];
   const subscriptions = [
-    { title: "Client ID", cell: (s) => html`<${Link} to=${["sessions", vhost, s.client_id]}>${s.client_id}<//>` },
+    {
+      title: "Client ID",
+      cell: (s) =>
+        s.client_id
+          ? html`<${Link} to=${["sessions", vhost, s.client_id]}>${s.client_id}<//>`
+          : html`<${Muted}>Shared<//>`,
+    },
     { title: "Filter", cell: (s) => html`<${SubscriptionFilter} subscription=${s} />` },
-    { title: "QoS", cell: (s) => s.qos },
+    { title: "QoS", cell: (s) => s.client_id && s.qos },
     { title: "User", cell: (s) => s.user },
     {
       title: "State",
-      cell: (s) => (s.connected ? html`<${Badge} tone="good">connected<//>` : html`<${Badge}>offline<//>`),
+      cell: (s) =>
+        s.client_id && (s.connected ? html`<${Badge} tone="good">connected<//>` : html`<${Badge}>offline<//>`),
     },
     {
       title: "Stored in",
-      cell: (s) => html`<${Muted}>${s.storage === "session" ? "The session" : "Nowhere: delivered from memory"}<//>`,
+      cell: (s) => html`<${Muted}>${storages[s.storage]}<//>`,
     },
   ];
   const noSubscription = html`
@@ -91,8 +102,8 @@ function Result({ vhost, url, client, exchange }) {
     <//>`;
 }
 
-function Field({ label, name, value, ...attributes }) {
-  return html`<label class="form-label">${label}<input class="form-control form-control-sm" name=${name} defaultValue=${value ?? ""} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`;
+function Field({ label, name, ...attributes }) {
+  return html`<label class="form-label">${label}<input class="form-control form-control-sm" name=${name} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`;
 }
 
 export function RouteTest() {
@@ -102,6 +113,12 @@ export function RouteTest() {
   const amqp = Boolean(exchange);
   const target = amqp ? { exchange, routing_key: key } : { mqtt_topic: key };
   const url = run && withQuery(path`route-test/${vhost}`, { ...target, headers, user, client_id: client });
+
+  const form = useRef();
+  useLayoutEffect(() => {
+    for (const input of form.current.querySelectorAll("input")) input.value = query[input.name] ?? "";
+  }, [exchange, key, headers, user, client]);
+
   function onSubmit(event) {
     event.preventDefault();
     setQuery({ ...Object.fromEntries(new FormData(event.target)), run: Date.now() });
@@ -114,12 +131,12 @@ export function RouteTest() {
             onChange=${(choice) => setQuery({ exchange: choice === "amqp" ? exchange || "amq.topic" : null, run: null })} />
           <${TenantChoice} vhost=${vhost} />
         </div>
-        <form class="inline-form" key=${amqp} onSubmit=${onSubmit}>
-          ${amqp && html`<${Field} label="Exchange" name="exchange" value=${exchange} required />`}
-          <${Field} label=${amqp ? "Routing key" : "Topic"} name="key" value=${key} required=${!amqp} />
-          <${Field} label="Headers" name="headers" value=${headers} placeholder='{"region": "eu"}' />
-          <${Field} label="User" name="user" value=${user} placeholder="All permissions" />
-          <${Field} label="Client ID" name="client" value=${client} placeholder="All clients" />
+        <form class="inline-form" ref=${form} onSubmit=${onSubmit}>
+          ${amqp && html`<${Field} label="Exchange" name="exchange" required />`}
+          <${Field} label=${amqp ? "Routing key" : "Topic"} name="key" required=${!amqp} />
+          <${Field} label="Headers" name="headers" placeholder='{"region": "eu"}' />
+          <${Field} label="User" name="user" placeholder="All permissions" />
+          <${Field} label="Client ID" name="client" placeholder="All clients" />
           <${Button} type="submit" variant="primary" icon="search">Test<//>
         </form>
       <//>

@@ -6,7 +6,7 @@ import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, PagedTable
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { withMatches } from "../matches.js";
 import { create, openEditor } from "../objects.js";
-import { defaultVhost } from "../state.js";
+import { defaultVhost, selectedVhost } from "../state.js";
 
 const denyOthers = "deny --others";
 const mqttLines = (rules) =>
@@ -183,6 +183,10 @@ export function UserAccess({ user }) {
     <//>`;
 }
 
+/** Reports whether the tenant of a role's permissions, in which * matches any text, includes a tenant. */
+const matchesTenant = (pattern, vhost) =>
+  new RegExp(`^${pattern.split("*").map(RegExp.escape).join(".*")}$`, "s").test(vhost);
+
 export function Rules() {
   const userColumn = {
     title: "User",
@@ -190,12 +194,14 @@ export function Rules() {
     cell: (p) => html`<span class="name">${p.user === "*" ? "All users (*)" : p.user}</span>`,
   };
   const roleColumn = { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` };
+  const vhost = selectedVhost.get();
+  const applies = (p) => (p.mqtt || p.acls) && (!vhost || matchesTenant(p.vhost, vhost));
   const ofRoles = (roles) =>
-    roles.flatMap((role) => role.permissions.filter((p) => p.mqtt || p.acls).map((p) => ({ ...p, role: role.name })));
+    roles.flatMap((role) => role.permissions.filter(applies).map((p) => ({ ...p, role: role.name })));
   return html`
     <${Page} title="Rules" description="A user may do what one of its rules allows and none denies, in every protocol."
       actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => setRules()}>Set rules<//>`}>
-      <${List} url="rules" noun="users with rules" icon="shield" columns=${[userColumn, ...ruleColumns, editColumn]} rowKey=${(p) => `${p.vhost}\0${p.user}`} />
+      <${List} url=${vhost ? path`vhosts/${vhost}/rules` : "rules"} noun="users with rules" icon="shield" columns=${[userColumn, ...ruleColumns, editColumn]} rowKey=${(p) => `${p.vhost}\0${p.user}`} />
       <${Card} title="Rules of roles">
         <${Loaded} result=${useApi("roles", 30000)}>${(roles) => html`
           <${PagedTable} noun="rules of roles" columns=${[roleColumn, ...ruleColumns]} rows=${ofRoles(roles)} empty=${html`<${Empty} icon="shield" title="No role has rules" />`} />`}

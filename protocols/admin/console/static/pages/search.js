@@ -3,8 +3,9 @@ import { useEffect, useLayoutEffect, useRef, useState } from "../lib/preact-hook
 import { request, useChanges, withQuery } from "../api.js";
 import { Alert, Button, Card, Empty, html } from "../components.js";
 import { notify } from "../dialogs.js";
-import { count, plural } from "../format.js";
+import { count, dateTime, plural } from "../format.js";
 import { route, setQuery } from "../state.js";
+import { useCurrentStates } from "./message-states.js";
 import { Messages } from "./messages.js";
 import { replayMessages } from "./replay.js";
 import { downloadMatches } from "./search-download.js";
@@ -22,6 +23,9 @@ const inputs = [
   { name: "by_arrival", label: "Times refer to", options: { "": "First publish", true: "Arrival here" } },
 ];
 
+/** A queue's messages may have been moved or dead-lettered into it, and people ask when they came there. */
+const queueInputs = inputs.map((input) => (input.name === "by_arrival" ? { ...input, initial: "true" } : input));
+
 const isTime = (input) => input.type === "datetime-local";
 
 /** Returns the value of a datetime-local input for an RFC 3339 time, or "" if that is invalid. */
@@ -36,6 +40,23 @@ function useConditions(inputs) {
   if (!query.searched) return null;
   const given = ["text", ...inputs.map((input) => input.name)].map((name) => [name, query[name]]);
   return { ...Object.fromEntries(given), ignore_case: !query.match_case };
+}
+
+/**
+ * Returns the conditions of a search of one log for people, each with its label.
+ * @param {object} conditions a result of useConditions
+ * @returns {[string, string][]}
+ */
+function describeConditions(conditions) {
+  const hasPeriod = Boolean(conditions.since || conditions.until);
+  function textOf({ name, options, ...input }) {
+    const value = conditions[name] ?? "";
+    if (options) return hasPeriod ? options[value] : "";
+    return isTime(input) && value ? dateTime(Date.parse(value)).slice(0, 19) : value;
+  }
+
+  const text = { name: "text", label: conditions.ignore_case ? "Text" : "Text in this case" };
+  return [text, ...inputs].map((input) => [input.label, textOf(input)]).filter(([, value]) => value);
 }
 
 /**
@@ -125,15 +146,26 @@ function Condition({ type = "text", options, ...attributes }) {
   return html`<input class="form-control form-control-sm" type=${type} step=${type === "text" ? null : 1} spellcheck=${false} autocomplete="off" ...${attributes} />`;
 }
 
-/** The conditions of a search: a text, and the given inputs. It writes them into the address, and then calls onSearch. */
-export function SearchForm({ inputs, onSearch }) {
+/**
+ * The conditions of a search: a text, and the given inputs. It writes them into the address, and then calls onSearch.
+ * onEdit, if there is one, is told whether the fields differ from the address.
+ */
+export function SearchForm({ inputs, onSearch, onEdit }) {
   const { query } = route.use();
   const form = useRef();
   const all = [{ name: "text" }, ...inputs];
-  const inAddress = all.map((input) => (isTime(input) ? localTime(query[input.name]) : (query[input.name] ?? "")));
+  const given = (input) => query[input.name] ?? (query.searched ? "" : (input.initial ?? ""));
+  const inAddress = all.map((input) => (isTime(input) ? localTime(given(input)) : given(input)));
+  const typed = () => JSON.stringify([...new FormData(form.current)]);
+  const searched = useRef();
+  function markAsSearched() {
+    searched.current = typed();
+    onEdit?.(false);
+  }
   useLayoutEffect(() => {
     for (const [i, { name }] of all.entries()) form.current.elements[name].value = inAddress[i];
     form.current.elements.match_case.checked = Boolean(query.match_case);
+    markAsSearched();
   }, [JSON.stringify(inAddress), query.match_case]);
 
   function onSubmit(event) {
@@ -144,10 +176,11 @@ export function SearchForm({ inputs, onSearch }) {
       return [input.name, isTime(input) && text ? new Date(text).toISOString() : text];
     };
     setQuery({ ...Object.fromEntries(all.map(read)), match_case: elements.match_case.checked, searched: true });
+    markAsSearched();
     onSearch();
   }
   return html`
-    <form class="message-search" ref=${form} onSubmit=${onSubmit}>
+    <form class="message-search" ref=${form} onSubmit=${onSubmit} onInput=${() => onEdit?.(typed() !== searched.current)}>
       <div class="actions">
         <input type="search" name="text" class="form-control form-control-sm" aria-label="Text" aria-keyshortcuts="/"
           placeholder="Text in the payload, key or headers, such as an order ID" />
@@ -155,7 +188,7 @@ export function SearchForm({ inputs, onSearch }) {
         <${Button} type="submit" variant="primary" icon="search">Search<//>
       </div>
       <div class="conditions">
-        ${inputs.map(({ label, ...input }) => html`<label>${label}<${Condition} ...${input} /></label>`)}
+        ${inputs.map(({ label, initial, ...input }) => html`<label>${label}<${Condition} ...${input} /></label>`)}
       </div>
     </form>`;
 }
@@ -169,7 +202,7 @@ export function SearchError({ error }) {
 }
 
 /** Downloads all matches of the search at url. While that runs, the button cancels it. */
-function DownloadButton({ name, url }) {
+function DownloadButton({ name, url, disabled }) {
   const [running, setRunning] = useState(null);
   useEffect(() => () => running?.abort(), [running, url]);
 
@@ -185,16 +218,20 @@ function DownloadButton({ name, url }) {
   }
   return running
     ? html`<${Button} onClick=${() => running.abort()}><span class="spinner-border spinner-border-sm" />Cancel the download<//>`
-    : html`<${Button} icon="download" onClick=${download}>Download<//>`;
+    : html`<${Button} icon="download" disabled=${disabled} onClick=${download}>Download<//>`;
 }
 
-/** url is the API path of a log. */
-export function MessageSearch({ name, url, kind, partitions, hasDeadLetters }) {
+/** url is the API path of a log. statesUrl and progress are those of useCurrentStates. */
+export function MessageSearch({ name, url, kind, partitions, isQueue, statesUrl, progress, hasDeadLetters }) {
   const { search, restart, resume, stop } = useSearch(withQuery(`${url}/search`, { kind }), inputs);
   const withConditions = (verb) => withQuery(`${url}/${verb}`, { kind, ...search.conditions });
+  const replay = () =>
+    replayMessages({ name, url: withConditions("replay"), conditions: describeConditions(search.conditions) });
+  const messages = useCurrentStates(statesUrl, search?.messages ?? [], progress);
+  const [isEdited, setEdited] = useState(false);
   return html`
     <${Card}>
-      <${SearchForm} inputs=${inputs} onSearch=${restart} />
+      <${SearchForm} inputs=${isQueue ? queueInputs : inputs} onSearch=${restart} onEdit=${setEdited} />
       ${search?.error && html`<${SearchError} error=${search.error} />`}
       ${search?.behindTransaction > 0 && html`<${Alert} tone="warning">The search has left out up to ${plural(search.behindTransaction, "message")} in or behind an open Kafka transaction.<//>`}
       ${
@@ -203,14 +240,15 @@ export function MessageSearch({ name, url, kind, partitions, hasDeadLetters }) {
         <div class="card-footer">
           <${Progress} search=${search} />
           <div class="actions">
+            ${isEdited && "The fields have changed since this search."}
             ${search.running && html`<${Button} icon="pause" onClick=${stop}>Cancel<//>`}
             ${!search.running && !search.done && html`<${Button} icon="play" onClick=${resume}>Continue<//>`}
-            ${search.messages.length > 0 && html`<${DownloadButton} name=${name} url=${withConditions("search")} />`}
-            ${search.messages.length > 0 && html`<${Button} icon="rewind" onClick=${() => replayMessages(name, withConditions("replay"))}>Replay these<//>`}
+            ${search.messages.length > 0 && html`<${DownloadButton} name=${name} url=${withConditions("search")} disabled=${isEdited} />`}
+            ${search.messages.length > 0 && html`<${Button} icon="rewind" disabled=${isEdited} onClick=${replay}>Replay these<//>`}
           </div>
         </div>`
       }
-      ${search?.messages.length > 0 && html`<${Messages} messages=${search.messages} showPartition=${partitions > 1} hasDeadLetters=${hasDeadLetters} />`}
+      ${search?.messages.length > 0 && html`<${Messages} messages=${messages} showPartition=${partitions > 1} hasDeadLetters=${hasDeadLetters} />`}
       ${search?.done && search.messages.length === 0 && html`<${Empty} icon="search" title="No message matches">Messages that retention has deleted cannot be found.<//>`}
       ${!search && html`<${Empty} icon="search" title="Find messages in the log">A message must meet all conditions. Searching does not consume messages.<//>`}
     <//>`;

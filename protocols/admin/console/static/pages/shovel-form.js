@@ -22,10 +22,9 @@ const isCopied = (v) => v.srcKind !== "queue";
 
 const originOf = (url) => URL.parse(url)?.origin;
 
-function localUri(kind, vhost) {
-  const scheme = kind === "queue" || kind === "exchange" ? "amqp" : kind;
-  return `${scheme}:///${encodeURIComponent(vhost)}`;
-}
+const schemeOf = (kind) => (kind === "queue" || kind === "exchange" ? "amqp" : kind);
+
+const localUri = (kind, vhost) => `${schemeOf(kind)}:///${encodeURIComponent(vhost)}`;
 
 /** Returns the keys of a definition for one side, which is "src" or "dest". */
 function endpointKeys(side, v) {
@@ -76,8 +75,10 @@ function endpointValues(side, definition, vhost) {
 
 /** Returns the values of the filter's fields. A filter that they cannot express counts as none. */
 function filterValues(filter) {
-  const [[by, selector] = [], ...others] = Object.entries(filter ?? {});
-  if (others.length === 0 && (by === "text" || by === "key")) return { by, value: selector };
+  const { ignore_case: ignoresCase, ...selectors } = filter ?? {};
+  const [[by, selector] = [], ...others] = Object.entries(selectors);
+  if (others.length === 0 && by === "text") return { by, value: selector, matchCase: !ignoresCase };
+  if (others.length === 0 && by === "key") return { by, value: selector };
 
   const hasOneCondition = others.length === 0 && (by === "headers" || by === "fields") && selector.length === 1;
   if (!hasOneCondition || !selector[0].value) return { by: "all" };
@@ -137,6 +138,22 @@ function checkTarget(name, v, old) {
 const checkRedacted = (uri, old) =>
   uri.includes(redacted) && uri !== old && `Replace ${redacted}, since the address has changed.`;
 
+/** Refuses a URI whose scheme belongs to another protocol. The broker goes by the scheme. */
+function checkScheme(uri, kind) {
+  const scheme = schemeOf(kind);
+  const isRight = !uri || new RegExp(`^${scheme}s?:`, "i").test(uri);
+  return !isRight && `For this choice, the address must begin with ${scheme}:// or ${scheme}s://.`;
+}
+
+/** Refuses an empty key on a topic exchange of this tenant, with which the shovel would run and copy nothing. */
+async function checkSourceKey({ vhost, srcKind, srcName, srcKey, srcUri }) {
+  if (srcKind !== "exchange" || srcKey || srcUri) return;
+
+  const { current: exchange } = await read(path`exchanges/${vhost}/${srcName}`).catch(() => ({})); // saving reports a failure
+  if (exchange?.type !== "topic") return;
+  throw new FieldError("srcKey", `${srcName} is a topic exchange, so it needs a key. # takes all of its messages.`);
+}
+
 function endpointFields(side, title, old) {
   const kinds = { queue: "A queue or stream", exchange: "An exchange", mqtt: "MQTT", kafka: "A Kafka topic" };
   if (side === "dest" && hasRole("administrator")) kinds.http = "A webhook";
@@ -155,6 +172,7 @@ function endpointFields(side, title, old) {
     {
       name: `${side}Key`,
       label: `${title} key`,
+      help: side === "src" && "The binding key. On a topic exchange, # takes all messages.",
       when: (v) => v[`${side}Kind`] === "exchange",
       apiName: `${side}-exchange-key`,
     },
@@ -165,22 +183,23 @@ function endpointFields(side, title, old) {
       help: (v) =>
         v[`${side}Uri`].includes(redacted) ? `${redacted} keeps the stored password.` : "Leave empty for this tenant.",
       when: (v) => hasRole("administrator") && isBroker(v),
-      check: (uri) => checkRedacted(uri, old?.[`${side}Uri`]),
+      check: (uri, v) => checkScheme(uri, v[`${side}Kind`]) || checkRedacted(uri, old?.[`${side}Uri`]),
       apiName: `${side}-uri`,
     },
   ];
 }
 
-const sourceFilterFields = [
-  { ...filterFields[0], options: { ...filterFields[0].options, all: "All" }, when: isCopied },
-  { ...filterFields[1], when: (v) => isCopied(v) && filterFields[1].when(v) },
-  { ...filterFields[2], when: (v) => isCopied(v) && filterFields[2].when(v) },
-  {
-    ...filterFields[3],
-    when: (v) => isCopied(v) && filterFields[3].when(v),
-    help: "The other messages are counted and passed over.",
-  },
-];
+/** What differs from a move in the fields of a shovel's filter, by their names. */
+const filterChanges = {
+  by: { options: { ...filterFields[0].options, all: "All" } },
+  value: { help: "The other messages are counted and passed over." },
+};
+
+const sourceFilterFields = filterFields.map((field) => ({
+  ...field,
+  ...filterChanges[field.name],
+  when: (v) => isCopied(v) && (field.when?.(v) ?? true),
+}));
 
 function webhookFields(old) {
   const secretHelp = (name, otherwise) => (v) =>
@@ -284,6 +303,7 @@ export function createShovel() {
     action: "Create",
     fields: [{ name: "name", label: "Name", type: "name", required: true }, vhostField(), ...settingFields()],
     async submit(v) {
+      await checkSourceKey(v);
       await create(definitionUrl(v), { user: v.user, value: keysOf(v) });
       return `Created ${v.name}.`;
     },
@@ -376,6 +396,8 @@ export function editShovel({ vhost, name }) {
           throw new FieldError("url", "The URL was changed after this form opened. Cancel, and edit the shovel again.");
         }
         if (isWebhook(v)) checkSecrets(v, secrets);
+        if (["srcKind", "srcName", "srcKey"].some((field) => v[field] !== old[field]))
+          await checkSourceKey({ ...v, vhost });
         const edited = withEdits(definition, old, { ...v, vhost });
         await save({ user: v.user, stopped, value: isWebhook(v) && v.resend ? withSecrets(edited, secrets) : edited });
         return stopped ? `Saved ${name}. It is still stopped.` : `Saved ${name}.`;

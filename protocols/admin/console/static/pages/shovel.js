@@ -1,8 +1,7 @@
 // The page of one shovel.
 import { useState } from "../lib/preact-hooks.js";
-import { hasRole, request, useApi } from "../api.js";
+import { hasRole, useApi } from "../api.js";
 import { Alert, Button, Card, Facts, Link, Loaded, Page, Pairs, Stats, html } from "../components.js";
-import { notify } from "../dialogs.js";
 import { count } from "../format.js";
 import { definitionUrl } from "./shovel-form.js";
 import { Actions, Endpoint, State, statusUrl, waiting } from "./shovels.js";
@@ -13,17 +12,15 @@ const labelledKeys =
 
 /** The URL of a webhook. Its path may be a secret, so it is shown only on request, and only to an administrator. */
 function WebhookUrl({ shovel }) {
-  const [whole, setWhole] = useState(null);
+  const [isAsked, setAsked] = useState(false);
+  const { data, error } = useApi(isAsked ? definitionUrl(shovel) : null, 15000);
+  const whole = data && [data.value["dest-uri"]].flat().join(", ");
   const hidden = /\/REDACTED$/;
-  const show = () =>
-    request("GET", definitionUrl(shovel)).then(
-      ({ value }) => setWhole([value["dest-uri"]].flat().join(", ")),
-      (error) => notify(error.message),
-    );
-  const mayShow = !whole && hasRole("administrator") && hidden.test(shovel.dest_uri);
+  const mayShow = !isAsked && hasRole("administrator") && hidden.test(shovel.dest_uri);
   return html`
     <code>${whole ?? shovel.dest_uri.replace(hidden, "/…")}</code>
-    ${mayShow && html`<${Button} variant="quiet" onClick=${show}>Show the whole URL<//>`}`;
+    ${mayShow && html`<${Button} variant="quiet" onClick=${() => setAsked(true)}>Show the whole URL<//>`}
+    ${error && html`<${Alert}>${error.message}<//>`}`;
 }
 
 function webhookFacts(definition) {

@@ -100,7 +100,7 @@ export function Shovels() {
   ];
   return html`
     <${Page} title="Shovels" description="A shovel moves messages within the cluster, to and from another broker, or to a webhook.">
-      <${List} url=${inSelectedVhost("shovels")} noun="shovels" icon="upload" columns=${columns} hint="Moves that you start on a queue's page appear here too."
-        actions=${hasRole("policymaker") && html`<${Button} variant="primary" icon="plus" onClick=${createShovel}>Create shovel<//>`} />
+      <div class="shovels"><${List} url=${inSelectedVhost("shovels")} noun="shovels" icon="upload" columns=${columns} hint="Moves that you start on a queue's page appear here too."
+        actions=${hasRole("policymaker") && html`<${Button} variant="primary" icon="plus" onClick=${createShovel}>Create shovel<//>`} /></div>
     <//>`;
 }

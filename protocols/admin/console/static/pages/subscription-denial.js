@@ -12,10 +12,18 @@ export function describeDenial({ denied, decision }) {
   return `${what} ${decision ? `It needs ${decision}.` : "An administrator can see the rule here."}`;
 }
 
+/** Shows a filter or a key so that a space at an end of it, or of one of its levels, can be seen. */
+export function ExactName({ name }) {
+  if (!/(^|\/)\s|\s($|\/)/.test(name)) return html`<code class="spaces">${name}</code>`;
+
+  const where = /\s$/.test(name) ? "ends with a space" : "has a space";
+  return html`<code class="spaces">“${name}”</code> <${Badge} tone="warn">${where}<//>`;
+}
+
 /** Shows the filter of a subscription, and below it the denial, if there is one. */
 export function SubscriptionFilter({ subscription: s }) {
   return html`
-    <code>${s.filter}</code>
+    <${ExactName} name=${s.filter} />
     ${
       s.denied &&
       html`

@@ -1,6 +1,7 @@
 // The birth messages of a Sparkplug device, which have the names and types of the metrics in its other messages.
 import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, session, withQuery } from "../api.js";
+import { now } from "../clock.js";
 import { Button, html } from "../components.js";
 import { confirm } from "../dialogs.js";
 import { dateTime } from "../format.js";
@@ -9,23 +10,52 @@ import { Allowed } from "../permissions.js";
 import { readBackTo } from "./topic-history.js";
 import { useLive } from "./topic-live.js";
 
-/** Returns the last birth message that this tab has seen on a topic before a reload, and remembers newest for the next. */
-function useRemembered(vhost, birthTopic, newest) {
+/** The longest reload after which a remembered birth message still counts as the last one, in ms. */
+const maxReloadTime = 5000;
+
+/**
+ * Returns the last birth message that this tab has seen on a topic before a reload, and remembers newest for the next.
+ * If the tab has not been watching since, the result has knownUntil.
+ */
+function useRemembered(vhost, birthTopic, newest, watch) {
   const key = JSON.stringify(["trivium.birth", session.get().name, vhost, birthTopic]);
-  const remembered = useMemo(() => JSON.parse(sessionStorage.getItem(key)), []);
+  const remembered = useMemo(() => {
+    const { birth, watchedUntil } = JSON.parse(sessionStorage.getItem(key)) ?? {};
+    return birth && now() - watchedUntil > maxReloadTime ? { knownUntil: watchedUntil, ...birth } : birth;
+  }, []);
+
+  const birth = newest ?? remembered;
   useEffect(() => {
-    try {
-      if (newest) sessionStorage.setItem(key, JSON.stringify(newest));
-    } catch {
-      sessionStorage.removeItem(key); // the storage is full, and the older message is no longer true
+    if (!birth) return;
+
+    function remember() {
+      const watchedUntil = watch.error ? watch.failedAt : now();
+      try {
+        sessionStorage.setItem(key, JSON.stringify({ birth: endedBy(watch.outages, birth), watchedUntil }));
+      } catch {
+        sessionStorage.removeItem(key); // the storage is full, and the older message is no longer true
+      }
     }
-  }, [newest]);
+    remember();
+    addEventListener("pagehide", remember);
+    return () => {
+      removeEventListener("pagehide", remember);
+      remember();
+    };
+  }, [birth, watch.error, watch.outages]);
   return remembered;
+}
+
+/** Returns a birth message with knownUntil, if a newer one may have passed unseen in one of the outages of the watch. */
+function endedBy(outages, birth) {
+  const outage = outages.find(({ from }) => from >= birth.timestamp);
+  return outage ? { knownUntil: outage.from, ...birth } : birth;
 }
 
 /**
  * Returns a function that adds to a Sparkplug message the last birth message before it. The search for those waits for
- * the history, which says how far back they are needed.
+ * the history, which says how far back they are needed. A birth message that the tab has seen describes only the messages
+ * up to its knownUntil, if it has one: the device may have given its aliases other names since.
  * @param {string} vhost
  * @param {string} topic
  * @param {{done?: boolean, messages: object[]}} history
@@ -34,10 +64,11 @@ function useRemembered(vhost, birthTopic, newest) {
  */
 export function useBirths(vhost, topic, history, birthInTree) {
   const birthTopic = birthTopicOf(topic);
-  const { live } = useLive(vhost, birthTopic);
+  const watch = useLive(vhost, birthTopic);
+  const { live, outages } = watch;
   const fromTree = useRef(null); // later ones are among the live messages
   if (birthInTree && !birthInTree.truncated) fromTree.current ??= birthInTree;
-  const remembered = useRemembered(vhost, birthTopic, live.at(-1) ?? fromTree.current);
+  const remembered = useRemembered(vhost, birthTopic, live.at(-1) ?? fromTree.current, watch);
 
   const [stored, setStored] = useState([]);
   useEffect(() => {
@@ -47,13 +78,17 @@ export function useBirths(vhost, topic, history, birthInTree) {
     const oldest = history.messages[0]?.timestamp ?? Infinity;
     readBackTo(vhost, birthTopic, oldest, abort.signal, setStored).catch(() => {}); // the types are then shown as unknown
     return () => abort.abort();
-  }, [history.done]);
+  }, [history.done, outages]);
 
   return useMemo(() => {
     const seen = [remembered, fromTree.current, ...live].filter(Boolean).sort((a, b) => a.timestamp - b.timestamp);
-    const before = (births, message) => births.findLast((birth) => birth.timestamp <= message.timestamp);
+    function before(births, message) {
+      const birth = births.findLast(({ timestamp }) => timestamp <= message.timestamp);
+      const isOutdated = birth && birth.offset === undefined && endedBy(outages, birth).knownUntil < message.timestamp;
+      return isOutdated ? undefined : birth;
+    }
 
-    // Only stored messages have an offset. Their times come from the broker's clock, and the others from the browser's,
+    // Only stored messages have an offset. Their times are exact, and those of the others are estimates,
     // so a birth message of the same kind is preferred.
     function birthOf(message) {
       if (message.offset !== undefined) return before(stored, message) ?? before(seen, message);
@@ -63,13 +98,13 @@ export function useBirths(vhost, topic, history, birthInTree) {
       );
     }
     return (message) => ({ ...message, birth: birthOf(message) });
-  }, [stored, live, fromTree.current]);
+  }, [stored, live, outages, fromTree.current]);
 }
 
 /** Returns the payload that sets the metric Node Control/Rebirth to true. */
 function rebirthRequest() {
   const timestamp = [];
-  for (let rest = Date.now(); rest > 0; rest = Math.floor(rest / 128))
+  for (let rest = now(); rest > 0; rest = Math.floor(rest / 128))
     timestamp.push((rest % 128) + (rest >= 128 ? 128 : 0));
 
   const name = new TextEncoder().encode("Node Control/Rebirth");

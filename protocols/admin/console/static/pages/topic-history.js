@@ -4,15 +4,15 @@
 // parts, of which each reaches four times as far back as the one before. Together they read the range 1.33 times.
 import { useEffect, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, usePolling, withQuery } from "../api.js";
+import { now } from "../clock.js";
 import { html } from "../components.js";
-import { byteOrderMark, csvLine } from "../csv.js";
 import { openForm } from "../dialogs.js";
-import { payloadBytes } from "../format.js";
+import { bytes, plural } from "../format.js";
 import { saveFile } from "../json.js";
-import { birthTopicOf, decode, decodingOf } from "../payload/decoding.js";
-import { decodeText } from "../payload/text.js";
+import { birthTopicOf } from "../payload/decoding.js";
+import { csvFile } from "./topic-csv.js";
 import { TopicKey } from "./topic-key.js";
-import { checkTopicKey, logNameOf } from "./topic-names.js";
+import { logNameOf, matchesFilter } from "./topic-names.js";
 
 const maxLogs = 10;
 const shortestPart = 10000; // ms
@@ -21,7 +21,6 @@ const pageSize = 500;
 const busyDelay = 1000; // ms before a search is repeated that found all of the user's searches in use
 const storeDelay = 1000; // ms after which a message that the watch has seen is in the log too
 const maxClockError = 60000; // ms between the browser's clock and the broker's
-const maxColumns = 200; // for the fields of the payloads in a CSV file
 
 // What the page holds of a range, and what it holds of a download.
 const shown = { messages: 50000, bytes: 32 << 20, payload: 256 * 1024 };
@@ -72,12 +71,12 @@ async function* search({ vhost, log, topic }, { since, until }, truncate, signal
 }
 
 /** Returns the parts of a range, newest first. The newest has no end, because the broker's clock may be ahead. */
-function partsOf(range, now) {
+function partsOf(range, end) {
   const reaches = [range];
   while (reaches[0] / growth >= shortestPart) reaches.unshift(reaches[0] / growth);
   return reaches.map((reach, i) => ({
-    since: Math.round(now - reach),
-    until: i > 0 ? Math.round(now - reaches[i - 1]) : null,
+    since: Math.round(end - reach),
+    until: i > 0 ? Math.round(end - reaches[i - 1]) : null,
     reach,
   }));
 }
@@ -86,9 +85,9 @@ const byTime = (a, b) => a.timestamp - b.timestamp;
 
 /** Reads a range, and calls changed with the state of useHistory after each page. */
 async function load(source, range, signal, changed) {
-  let state = { messages: [], progress: 0, searchedAt: Date.now() };
+  let state = { messages: [], progress: 0, searchedAt: now() };
   let [size, reached] = [0, 0];
-  for (const part of partsOf(range, Date.now())) {
+  for (const part of partsOf(range, now())) {
     const newer = state.messages;
     const found = [];
     for await (const { messages, fraction } of search(source, part, shown.payload, signal)) {
@@ -107,20 +106,20 @@ async function load(source, range, signal, changed) {
     }
 
     reached = part.reach;
-    state.joinedAt ??= Date.now();
+    state.joinedAt ??= now();
   }
   changed({ ...state, done: true });
 }
 
 /** Resolves to the state of useHistory with the messages that were stored after its last search. */
 async function withNewer(source, state, signal) {
-  const coveredUntil = Date.now();
+  const coveredUntil = now();
   await new Promise((resolve) => setTimeout(resolve, storeDelay));
 
   const since = Math.max(state.messages.at(-1)?.timestamp ?? 0, state.searchedAt - maxClockError);
   const idOf = (message) => `${message.partition} ${message.offset}`;
   const known = new Set(state.messages.filter((message) => message.timestamp >= since).map(idOf));
-  const searchedAt = Date.now();
+  const searchedAt = now();
   const found = [];
   for await (const { messages } of search(source, { since }, shown.payload, signal)) {
     found.push(
@@ -138,7 +137,7 @@ async function withNewer(source, state, signal) {
     return size > shown.bytes || all.length - i > shown.messages;
   });
   const limited = state.limited || lastTooOld >= 0;
-  return { ...state, messages: all.slice(lastTooOld + 1), limited, searchedAt, coveredUntil, joinedAt: Date.now() };
+  return { ...state, messages: all.slice(lastTooOld + 1), limited, searchedAt, coveredUntil, joinedAt: now() };
 }
 
 /**
@@ -192,7 +191,7 @@ export async function readBackTo(vhost, topic, time, signal, changed) {
   const log = (await findLogs(vhost, topic, signal)).find(({ readable }) => readable);
   if (!log) return;
 
-  const parts = partsOf(log.oldest_record_age_ms ?? 0, Date.now());
+  const parts = partsOf(log.oldest_record_age_ms ?? 0, now());
   parts.at(-1).since = null;
 
   let [found, size] = [[], 0];
@@ -210,49 +209,19 @@ export async function readBackTo(vhost, topic, time, signal, changed) {
   }
 }
 
-/** Returns the first cells of the line of a message. A text in another character set becomes readable. */
-function csvCells(message) {
-  const { charset, gzip } = decodingOf(message);
-  const isText = charset && !gzip;
-  const payload = isText ? decodeText(payloadBytes(message), charset) : message.payload;
-  return [
-    new Date(message.timestamp).toISOString(),
-    message.topic,
-    payload,
-    isText ? "string" : message.payload_encoding,
-  ];
-}
-
-/** Resolves to the lines of a CSV file. Each field that can be charted has a column. */
-async function csvFile(messages, withBirth, signal) {
-  const names = new Set();
-  const fields = [];
-  for (let at = 0; at < messages.length; at += pageSize) {
-    const digests = await decode(messages.slice(at, at + pageSize).map(withBirth), { brief: true, signal });
-    signal.throwIfAborted();
-    for (const { numbers = [] } of digests) {
-      for (const [name] of numbers) if (names.size < maxColumns) names.add(name);
-      fields.push(new Map(numbers.map(([name, value, state]) => [name, state ?? value])));
-    }
-  }
-
-  const columns = [...names];
-  const lines = messages.map((message, i) =>
-    csvLine([...csvCells(message), ...columns.map((name) => fields[i].get(name))]),
-  );
-  return [byteOrderMark, csvLine(["time", "topic", "payload", "payload_encoding", ...columns]), ...lines];
-}
-
 function jsonLine({ timestamp, topic, payload, payload_encoding, truncated, properties }) {
   const time = new Date(timestamp).toISOString();
   return `${JSON.stringify({ time, topic, payload, payload_encoding, truncated: truncated || undefined, properties })}\n`;
 }
 
-/** Saves the whole range as "csv" or "jsonl", also if the page shows only a part. withBirth is a result of useBirths. */
+/**
+ * Saves the whole range as "csv" or "jsonl", also if the page shows only a part, and resolves to warnings about what the
+ * file leaves out. withBirth is a result of useBirths.
+ */
 export async function downloadHistory(source, range, extension, withBirth, signal) {
   const all = [];
   let size = 0;
-  for await (const { messages } of search(source, { since: Date.now() - range }, downloaded.payload, signal)) {
+  for await (const { messages } of search(source, { since: now() - range }, downloaded.payload, signal)) {
     for (const message of messages) {
       all.push({ ...message, topic: source.topic });
       size += message.payload.length + source.topic.length + downloaded.overhead;
@@ -263,8 +232,16 @@ export async function downloadHistory(source, range, extension, withBirth, signa
   all.sort(byTime);
 
   const name = `${source.topic.replace(/[^\p{L}\p{M}\p{N}_.-]+/gu, "-")}.${extension}`;
-  if (extension === "csv") saveFile(name, "text/csv", await csvFile(all, withBirth, signal));
-  else saveFile(name, "application/x-ndjson", all.map(jsonLine));
+  const isCSV = extension === "csv";
+  const { lines, warnings } = isCSV
+    ? await csvFile(all, withBirth, signal)
+    : { lines: all.map(jsonLine), warnings: [] };
+  saveFile(name, isCSV ? "text/csv" : "application/x-ndjson", lines);
+
+  const cut = all.filter((message) => message.truncated).length;
+  return cut > 0
+    ? [...warnings, `Payloads above ${bytes(downloaded.payload)} are cut off, in ${plural(cut, "message")}.`]
+    : warnings;
 }
 
 /** Returns the filter of what a topic's history needs. For Sparkplug, that includes the device's birth messages. */
@@ -284,7 +261,9 @@ export function storeTopic(vhost, topic) {
         label: "Topic filter",
         value: historyFilterOf(topic),
         required: true,
-        help: ({ filter }) => html`<${TopicKey} value=${filter} />`,
+        help: ({ filter }) => html`<${TopicKey} value=${filter} topic=${topic} />`,
+        check: (filter) =>
+          !matchesFilter(filter, topic) && `This filter does not match ${topic}, so its history would stay empty.`,
       },
       { name: "name", label: "Kafka topic", type: "name", value: `history.${logNameOf(topic)}`, required: true },
       {
@@ -301,7 +280,6 @@ export function storeTopic(vhost, topic) {
       },
     ],
     async submit({ filter, name, age, size }) {
-      await checkTopicKey(filter);
       const url = path`topics/${vhost}/${name}`;
       const body = { partitions: 1, retention_ms: Number(age), retention_bytes: Number(size) };
       await request("PUT", url, { body, headers: { "If-None-Match": "*" } }); // the limits of an existing topic must not change

@@ -1,13 +1,15 @@
 // One topic of the tree: its whole value, its stored and live values, a chart of their numbers, and its actions.
 import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
-import { path, request, withQuery } from "../api.js";
+import { path, request, usePolling, withQuery } from "../api.js";
+import { now } from "../clock.js";
 import { Alert, Badge, Button, Card, Choice, Empty, Link, Muted, Table, html } from "../components.js";
 import { notify, openForm } from "../dialogs.js";
 import { age, bytes, count, dateTime, duration, plural, retention } from "../format.js";
 import { isOutage } from "../freshness.js";
-import { birthTopicOf, choices, decode, decodingOf, schema } from "../payload/decoding.js";
-import { Payload, preview } from "../payload/viewer.js";
-import { Allowed } from "../permissions.js";
+import { birthTopicOf, choices, decode, decodingOf, schemas } from "../payload/decoding.js";
+import { cutText } from "../payload/text.js";
+import { Payload, isolated, preview } from "../payload/viewer.js";
+import { Allowed, useDenied } from "../permissions.js";
 import { route, setQuery } from "../state.js";
 import { deleteRetained } from "./retained.js";
 import { describeDenial } from "./subscription-denial.js";
@@ -34,7 +36,7 @@ const rangeLabels = {
 
 /** Returns a map from messages to their results of decode, which fills in the background, newest first. */
 function useDigests(messages, withBirth) {
-  const digests = useMemo(() => new WeakMap(), [choices.use(), schema.use(), withBirth]);
+  const digests = useMemo(() => new WeakMap(), [choices.use(), schemas.use(), withBirth]);
   const [version, setVersion] = useState(0);
   const decoding = useRef(false);
   useEffect(() => {
@@ -51,50 +53,76 @@ function useDigests(messages, withBirth) {
   return [digests, version];
 }
 
-/** Returns the points of the chart. Their times ascend, although live ones come from the browser's clock. */
+/** Returns the points of the chart in the order of time. A sample without a time of its own has that of its message. */
 function pointsOf(messages, digests, filledGaps = 0) {
-  let timestamp = 0;
-  return messages.flatMap((message) => {
-    const numbers = digests.get(message)?.numbers;
-    timestamp = Math.max(timestamp, message.timestamp);
-    return numbers?.length ? [{ timestamp, numbers, afterGap: message.gap > filledGaps }] : [];
+  let arrived = 0; // the times of live messages are estimates, and must not change their order
+  const points = messages.flatMap((message) => {
+    const { samples = [], isCut } = digests.get(message) ?? {};
+    arrived = Math.max(arrived, message.timestamp);
+    return samples.map(({ timestamp = arrived, numbers }, i) => ({
+      timestamp,
+      arrived,
+      numbers,
+      isCut,
+      afterGap: i === 0 && message.gap > filledGaps,
+    }));
   });
+  return points.sort((a, b) => a.timestamp - b.timestamp);
 }
 
-/** Returns the retained message, or null. It is read again after each new message, which may have replaced it. */
-function useRetained(vhost, topic, latest) {
-  const [retained, setRetained] = useState(null);
-  useEffect(() => {
-    const abort = new AbortController();
-    const url = withQuery(path`mqtt/retained/${vhost}`, { filter: topic, count: 1, truncate: maxPayload });
-    request("GET", url, { signal: abort.signal }).then(
-      ({ messages }) => setRetained(messages[0] ?? null),
-      () => {},
-    );
-    return () => abort.abort();
-  }, [latest]);
-  return retained;
+/**
+ * Returns the retained message, or null. It is read again after each new message or gap, which may have replaced it, and
+ * every few seconds, because it may expire.
+ */
+function useRetained(vhost, topic, latest, gaps) {
+  const url = withQuery(path`mqtt/retained/${vhost}`, { filter: topic, count: 1, truncate: maxPayload });
+  return usePolling((signal) => request("GET", url, { signal }), [latest, gaps]).data?.messages[0] ?? null;
+}
+
+/** Returns the stored and the live messages as one list. Those that arrived while no log stored the topic stay in front. */
+function useMessages(history, live, hasNoLog) {
+  const unstoredUntil = useRef(0);
+  if (hasNoLog) unstoredUntil.current = live.at(-1)?.timestamp ?? 0;
+  return useMemo(() => {
+    const unstored = live.findLastIndex((message) => message.timestamp <= unstoredUntil.current) + 1;
+    return live.slice(0, unstored).concat(join(history, live.slice(unstored)));
+  }, [history, live]);
+}
+
+/**
+ * Returns the newest message of a topic, or null.
+ * @param {{live: object[], outages: {from: number}[]}} watch
+ * @param {object} [stored] the last of the stored and the live messages
+ * @param {object} [retained]
+ * @param {object} [inTree]
+ */
+function newestOf({ live, outages }, stored, retained, inTree) {
+  const kept = retained && !(stored?.timestamp > retained.timestamp) ? retained : stored;
+  const seen = live.at(-1);
+  if (seen) return outages.at(-1)?.from >= seen.timestamp ? kept : seen; // a newer one may have come during the outage
+  if (inTree && !inTree.retained) return kept?.timestamp > inTree.timestamp ? kept : (stored ?? inTree);
+  return kept;
 }
 
 /** Returns the present time, and renders the component again each second. */
 function useNow() {
-  const [now, setNow] = useState(Date.now());
+  const [time, setTime] = useState(now());
   useEffect(() => {
-    const timer = setInterval(() => setNow(Date.now()), 1000);
+    const timer = setInterval(() => setTime(now()), 1000);
     return () => clearInterval(timer);
   }, []);
-  return now;
+  return time;
 }
 
 /** Shows the age of the newest message, which may be missing, and the charts. children are put beside the age. */
 function Activity({ newest, points, range, children }) {
-  const now = useNow();
+  const time = useNow();
   return html`
     <div class="history-source">
       <p class="value-age" title=${newest && dateTime(newest.timestamp)}>${newest && html`Last value <b>${age(newest.timestamp)}</b>`}</p>
       ${children}
     </div>
-    ${points.length > 0 && html`<${Numbers} points=${points} range=${range} now=${now} />`}`;
+    ${points.length > 0 && html`<${Numbers} points=${points} range=${range} now=${time} />`}`;
 }
 
 /** Resolves to a warning for each of the first subscribers that may not read a topic. */
@@ -131,6 +159,8 @@ function publishTo(vhost, topic, last, hasRetained) {
       },
     ],
     async submit({ payload, qos, retain }) {
+      if (retain && payload === "" && hasRetained) return deleteRetained(vhost, topic, "Clear"); // that is what it means in MQTT
+
       const url = withQuery(path`publish/${vhost}`, { mqtt_topic: topic, qos, retain });
       const { routed } = await request("POST", url, { body: payload, headers: { "Content-Type": "" } });
       const warnings = await deniedSubscribers(vhost, topic).catch(() => []);
@@ -189,7 +219,8 @@ function Downloads({ source, range, withBirth }) {
   async function download(extension) {
     const abort = new AbortController();
     setRunning(abort);
-    await downloadHistory(source, range, extension, withBirth, abort.signal).catch(
+    await downloadHistory(source, range, extension, withBirth, abort.signal).then(
+      (warnings) => warnings.length > 0 && notify({ text: "Downloaded the history.", warnings }),
       (error) => abort.signal.aborted || notify(`The download failed. ${error.message}`),
     );
     setRunning(null);
@@ -208,7 +239,7 @@ function Progress({ history: { messages, progress, done, limited } }) {
 
 function Values({ messages, digests, onSelect }) {
   const [rows, setRows] = useState(rowsAtOnce);
-  const isToday = (m) => dateTime(m.timestamp).slice(0, 10) === dateTime(Date.now()).slice(0, 10);
+  const isToday = (m) => dateTime(m.timestamp).slice(0, 10) === dateTime(now()).slice(0, 10);
   function summary(message) {
     const { gzip, format } = decodingOf(message);
     return ((gzip || format) && digests.get(message)?.summary) || preview(message);
@@ -220,7 +251,7 @@ function Values({ messages, digests, onSelect }) {
       cell: (m) =>
         html`<button type="button" class="value-time" title="Show this value" onClick=${() => onSelect(m)}>${dateTime(m.timestamp).slice(isToday(m) ? 11 : 0)}</button>`,
     },
-    { title: "Value", cell: (m) => html`<span class="preview">${summary(m).slice(0, 60)}</span>` },
+    { title: "Value", cell: (m) => html`<span class="preview">${isolated(cutText(summary(m), 60))}</span>` },
     { title: "Size", numeric: true, cell: (m) => bytes(m.payload_bytes) },
   ];
   return html`
@@ -232,8 +263,10 @@ function Values({ messages, digests, onSelect }) {
 
 /** last is the tree's value of the topic, which is shown until there is a whole one, and birth that of its birth topic. */
 export function TopicLeaf({ vhost, topic, last, birth, onClose }) {
-  const { live, started, error, failedAt, gaps, burst, outage } = useLive(vhost, topic);
-  const retained = useRetained(vhost, topic, live.at(-1));
+  const watch = useLive(vhost, topic);
+  const { live, started, error, failedAt, gaps, burst, outages } = watch;
+  const retained = useRetained(vhost, topic, live.at(-1), gaps);
+  const isDenied = useDenied({ vhost, read: { mqtt: topic } });
   const [selected, setSelected] = useState(null);
   const element = useRef();
   useEffect(() => void element.current.children[selected ? 1 : 0].scrollIntoView({ block: "nearest" }), [selected]);
@@ -258,16 +291,15 @@ export function TopicLeaf({ vhost, topic, last, birth, onClose }) {
   }, [history]);
 
   const withBirth = useBirths(vhost, topic, history, birth);
-  const messages = useMemo(() => join(history, live), [history, live]);
+  const messages = useMessages(history, live, logs?.length === 0);
   const [digests, version] = useDigests(messages, withBirth);
   const points = useMemo(() => pointsOf(messages, digests, history.filledGaps), [messages, digests, version]);
 
-  const stored = messages.at(-1);
-  const kept = retained && !(stored?.timestamp > retained.timestamp) ? retained : stored;
-  const newest = live.at(-1) ?? (last && !last.retained ? (stored ?? last) : kept);
+  const newest = newestOf(watch, messages.at(-1), retained, last);
   const current = selected ?? newest;
   const historyPending = log ? !history.done : !logs && !logsError;
   const searching = historyPending && !current && !error; // it is too early to say that the topic has no value
+  const noValue = searching ? "Searching for the last value" : "No value yet";
   const isRetained =
     Boolean(retained) && current?.payload === retained.payload && current.payload_bytes === retained.payload_bytes;
   const actions = html`
@@ -281,13 +313,13 @@ export function TopicLeaf({ vhost, topic, last, birth, onClose }) {
     <div class="stack topic-leaf" ref=${element} role="region" aria-label="Topic ${topic}">
       <${Card} title=${topic} actions=${actions}>
         ${error && !(isOutage(error) && failedAt) && html`<${Alert}>${error.message}<//>`}
-        <${Gaps} burst=${burst} outage=${outage} filledGaps=${history.filledGaps} />
+        <${Gaps} burst=${burst} outage=${outages.at(-1)} filledGaps=${history.filledGaps} />
         <${Activity} newest=${newest} points=${points} range=${range}>
           <${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />
         <//>
       <//>
       <${Card} title=${html`Value ${isRetained && html`<${Badge}>retained<//>`}`} note=${current && `At ${dateTime(current.timestamp)}`} actions=${selected && html`<${Button} icon="play" onClick=${() => setSelected(null)}>Show the latest<//>`}>
-        ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title=${searching ? "Searching for the last value" : "No value yet"} />`}
+        ${current ? html`<div class="value"><${Payload} message=${withBirth(current)} /></div>` : html`<${Empty} icon="radio-tower" title=${isDenied ? "You may not read this topic" : noValue} />`}
         ${current && birthTopicOf(topic) && html`<${BirthNote} vhost=${vhost} topic=${topic} birth=${withBirth(current).birth} />`}
       <//>
       ${

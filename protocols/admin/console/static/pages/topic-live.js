@@ -1,6 +1,7 @@
 // The messages of one MQTT topic as they arrive, with the gaps among them.
 import { useEffect, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
+import { now } from "../clock.js";
 import { useShortcoming } from "../freshness.js";
 
 const maxLive = { messages: 10000, bytes: 32 << 20 };
@@ -17,17 +18,17 @@ const watchDelay = 3000;
  * @property {Error & {status: number}} [error]
  * @property {number} gaps counts the moments at which messages may have been missed
  * @property {{gap: number, skipped: number}} [burst] the last gap in a burst, and the messages missed in all of those
- * @property {{gap: number, from: number, to: number}} [outage] the last gap without a connection
+ * @property {{gap: number, from: number, to: number}[]} outages the gaps without a connection, oldest first
  * @property {number} [openGap] the gap that the next message follows
  * @property {number} [failedAt] when the last line before the error arrived
  */
 
 /** Returns the live messages with further ones, which have arrived evenly during the last interval ms. */
 function withMessages(live, messages, interval) {
-  const now = Date.now();
+  const end = now();
   const added = messages.map((message, i) => ({
     ...message,
-    timestamp: now - (interval * (messages.length - 1 - i)) / messages.length,
+    timestamp: end - (interval * (messages.length - 1 - i)) / messages.length,
   }));
   const all = [...live, ...added].slice(-maxLive.messages);
 
@@ -51,7 +52,7 @@ function withLine(last, { topics, interval_ms }, { isResumed, pausedSince }) {
   const next = { ...last, started: true, error: undefined };
   if (isResumed || pausedSince) next.gaps++;
   if (pausedSince) {
-    next.outage = { gap: next.gaps, from: pausedSince, to: Date.now() };
+    next.outages = [...last.outages, { gap: next.gaps, from: pausedSince, to: now() }];
     next.openGap = next.gaps;
   }
 
@@ -76,7 +77,7 @@ function withLine(last, { topics, interval_ms }, { isResumed, pausedSince }) {
  * @returns {Live}
  */
 export function useLive(vhost, topic) {
-  const [state, setState] = useState({ live: [], gaps: 0 });
+  const [state, setState] = useState({ live: [], gaps: 0, outages: [] });
   useEffect(() => {
     const abort = new AbortController();
     const { signal } = abort;
@@ -84,10 +85,10 @@ export function useLive(vhost, topic) {
     let isFirstLine = true;
     let hasFailed = false;
     function onLine(line) {
-      const hasPaused = isFirstLine && heardAt > 0 && (hasFailed || Date.now() - heardAt > maxPause);
+      const hasPaused = isFirstLine && heardAt > 0 && (hasFailed || now() - heardAt > maxPause);
       const watch = { isResumed: isFirstLine && heardAt > 0, pausedSince: hasPaused ? heardAt : 0 };
       if (isFirstLine || line.topics.length) setState((last) => withLine(last, line, watch));
-      heardAt = Date.now();
+      heardAt = now();
       isFirstLine = false;
       hasFailed = false;
     }

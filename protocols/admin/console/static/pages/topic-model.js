@@ -1,7 +1,8 @@
 // What the topic tree knows: the names of all retained topics, and the messages that a watch has reported since.
 // The values of retained topics are loaded only for the rows that are in sight.
-import { useEffect, useMemo, useState } from "../lib/preact-hooks.js";
-import { path, request, withQuery } from "../api.js";
+import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
+import { path, request, usePolling, withQuery } from "../api.js";
+import { now } from "../clock.js";
 import { isOutage, useShortcoming } from "../freshness.js";
 import { bySortKey, retainedMessages, retainedTopics, sortKeyOf } from "./topic-names.js";
 
@@ -15,6 +16,7 @@ const rateSeconds = 5; // time constant of the average
 const retryDelay = 3000;
 const redrawDelay = 100;
 const scrollDelay = 50; // ms for which rows must be in sight before their values are loaded
+const recheckInterval = 5000; // ms after which the retained values in sight are checked again, because they may expire
 const maxPause = 5000; // ms between two watches, above which the page says that it has missed messages
 
 /** A level of the tree. topics, messages and the rate include the levels below it. */
@@ -47,15 +49,15 @@ class Level {
   }
 
   /** Returns the messages per second at a time. */
-  rate(now) {
-    const rate = this.lastRate * Math.exp(Math.min(this.lastRateAt + 1000 - now, 0) / 1000 / rateSeconds);
+  rate(time) {
+    const rate = this.lastRate * Math.exp(Math.min(this.lastRateAt + 1000 - time, 0) / 1000 / rateSeconds);
     return rate < 0.01 ? 0 : rate;
   }
 
-  count(messages, now) {
+  count(messages, time) {
     this.messages += messages;
-    this.lastRate = this.lastRate * Math.exp((this.lastRateAt - now) / 1000 / rateSeconds) + messages / rateSeconds;
-    this.lastRateAt = now;
+    this.lastRate = this.lastRate * Math.exp((this.lastRateAt - time) / 1000 / rateSeconds) + messages / rateSeconds;
+    this.lastRateAt = time;
   }
 
   /** @param {Level} child */
@@ -133,23 +135,31 @@ class Tree {
   }
 
   /** Adds a message of the watch. */
-  record(message, limit, now) {
+  record(message, limit, time) {
     const levels = this.add(message.topic, limit);
     if (!levels) {
       this.omitted += message.messages;
       return;
     }
-    levels.at(-1).last = { ...message, timestamp: now, retained: Boolean(message.retain) && message.payload_bytes > 0 };
-    for (const level of levels) level.count(message.messages, now);
+    levels.at(-1).last = {
+      ...message,
+      timestamp: time,
+      retained: Boolean(message.retain) && message.payload_bytes > 0,
+    };
+    for (const level of levels) level.count(message.messages, time);
   }
 
-  /** Forgets the retained values, which may have been replaced unseen. They are loaded again when they are in sight. */
-  forgetRetained(level = this.root) {
+  /**
+   * Notes that messages since a time may have passed unseen. Each last message gets that time as knownUntil. The retained
+   * values are forgotten, and are loaded again when they are in sight.
+   */
+  notePause(since, level = this.root) {
+    if (level.last) level.last = { knownUntil: since, ...level.last };
     if (level.last?.retained) {
       level.last = null;
       level.hasRetained = true;
     }
-    for (const child of level.sorted ?? []) this.forgetRetained(child);
+    for (const child of level.sorted ?? []) this.notePause(since, child);
   }
 
   /**
@@ -209,21 +219,21 @@ function fill(tree, vhost, search, signal, changed) {
   let hasListed = false;
   let isFirstLine = true; // of a request; a later one may be late, but leaves no gap
   function onLine({ topics, omitted }) {
-    const now = Date.now();
-    const hasPaused = isFirstLine && !search.text && tree.watchedAt > 0 && now - tree.watchedAt > maxPause;
+    const heardAt = now();
+    const hasPaused = isFirstLine && !search.text && tree.watchedAt > 0 && heardAt - tree.watchedAt > maxPause;
     if (hasPaused) {
-      tree.pause = { from: tree.watchedAt, to: now };
-      tree.forgetRetained();
+      tree.pause = { from: tree.watchedAt, to: heardAt };
+      tree.notePause(tree.watchedAt);
     }
     if (hasPaused || !hasListed) list(); // after the watch has begun, so that no topic falls between the two
     hasListed = true;
     isFirstLine = false;
 
-    for (const message of topics) tree.record(message, limit, now);
+    for (const message of topics) tree.record(message, limit, heardAt);
     tree.omitted += omitted;
     tree.error = null;
-    tree.heardAt = now;
-    if (!search.text) tree.watchedAt = now;
+    tree.heardAt = heardAt;
+    if (!search.text) tree.watchedAt = heardAt;
     changed();
   }
 
@@ -310,4 +320,31 @@ export function useRetainedValues(vhost, levels) {
       abort.abort();
     };
   }, [topics.join("\0"), attempt]);
+
+  useExpiry(vhost, levels);
+}
+
+/**
+ * Removes the mark "retained" from the values that the broker no longer retains. No message announces that one has expired.
+ * @param {string} vhost
+ * @param {Level[]} levels
+ */
+function useExpiry(vhost, levels) {
+  const marked = useRef();
+  marked.current = levels.filter((level) => level.last?.retained);
+  async function check(signal) {
+    const checked = marked.current.map((level) => [level, level.last]);
+    const found = await retainedMessages(
+      vhost,
+      checked.map(([level]) => level.topic),
+      0,
+      signal,
+    );
+    for (const [level, last] of checked) {
+      const mayNotBeStoredYet = now() - last.timestamp < recheckInterval / 2;
+      if (level.last === last && !found.has(level.topic) && !mayNotBeStoredYet)
+        level.last = { ...last, retained: false };
+    }
+  }
+  usePolling((signal) => check(signal).catch(() => {}), [], recheckInterval); // the watch reports a broker that does not answer
 }

@@ -16,6 +16,23 @@ function isWildcardFilter(text) {
 }
 
 /**
+ * Reports whether an MQTT filter matches a topic (MQTT 5.0, section 4.7).
+ * @param {string} filter
+ * @param {string} topic
+ * @returns {boolean}
+ */
+export function matchesFilter(filter, topic) {
+  if (!isWildcardFilter(filter)) return filter === topic;
+  if (topic.startsWith("$") && /^[+#]/.test(filter)) return false;
+
+  const [wanted, levels] = [filter.split("/"), topic.split("/")];
+  const isOpenEnded = wanted.at(-1) === "#";
+  const fixed = isOpenEnded ? wanted.slice(0, -1) : wanted;
+  const hasLength = isOpenEnded ? levels.length >= fixed.length : levels.length === fixed.length;
+  return hasLength && fixed.every((level, i) => level === "+" || level === levels[i]);
+}
+
+/**
  * Interprets what the user has typed: an MQTT filter with wildcards, or else a part of a name, in which *, + and # stand
  * for any characters. filter and text are for the broker, and select at least the topics that pattern matches.
  * @param {string} [typed]
@@ -102,10 +119,13 @@ export function logNameOf(topic) {
 }
 
 /**
- * Fails if a binding key has a wildcard that would not act as one.
+ * Fails if a binding key has a wildcard that would not act as one, unless a known topic shows that it is part of a name.
  * @param {string} key
+ * @param {string} topic
  */
-export async function checkTopicKey(key) {
+export async function checkTopicKey(key, topic) {
+  if (matchesFilter(key, topic)) return;
+
   const { warning } = await request("GET", withQuery("topic-key", { key }));
   if (warning) throw new Error("The topic filter is not valid: a wildcard must fill a whole level.");
 }

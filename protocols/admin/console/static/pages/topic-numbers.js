@@ -2,8 +2,10 @@
 import { useMemo, useState } from "../lib/preact-hooks.js";
 import { FieldChart } from "../chart.js";
 import { html } from "../components.js";
+import { count, plural } from "../format.js";
+import { numberLimits } from "../payload/numbers.js";
 
-const maxFields = 40;
+const offeredAtFirst = 40;
 const chartedAtFirst = 6;
 const month = 30 * 86400e3;
 
@@ -19,8 +21,8 @@ function Field({ name, points, seconds, end }) {
   const own = useMemo(
     () =>
       points.flatMap(({ timestamp, numbers, afterGap }) => {
-        const [, value, state] = numbers.find(([other]) => other === name) ?? [];
-        return value === undefined ? [] : [{ timestamp, value, state, afterGap }];
+        const [, value, state, digits] = numbers.find(([other]) => other === name) ?? [];
+        return value === undefined ? [] : [{ timestamp, value, state, digits, afterGap }];
       }),
     [points],
   );
@@ -38,13 +40,28 @@ function fieldsOf(points) {
   }
 
   const rank = (field) => (field.isTime ? 2 : field.changes ? 0 : 1);
-  return [...fields.values()].sort((a, b) => rank(a) - rank(b)).slice(0, maxFields);
+  return [...fields.values()].sort((a, b) => rank(a) - rank(b));
 }
 
-/** Draws the `range` ms before now. points is a list of at least one {timestamp, numbers} in the order of time. */
+/** Says what the charts leave out. older counts the samples that have arrived in the range, but are from before it. */
+function Omissions({ isCut, older }) {
+  const { fields, levels, numbers } = numberLimits;
+  const notes = [
+    isCut &&
+      `Numbers beyond ${fields} fields, ${levels} levels or ${count(numbers)} samples of a message are not charted.`,
+    older > 0 && `The charts leave out ${plural(older, "sample")} whose own time is before this range.`,
+  ].filter(Boolean);
+  return notes.length > 0 && html`<div class="card-footer">${notes.join(" ")}</div>`;
+}
+
+/**
+ * Draws the `range` ms before now. points is a list of at least one {timestamp, arrived, numbers, isCut} in the order of
+ * time.
+ */
 export function Numbers({ points: all, range, now }) {
   const [chosen, setChosen] = useState(new Map());
-  const end = Math.max(now, all.at(-1).timestamp); // the broker's clock may be ahead
+  const [offered, setOffered] = useState(offeredAtFirst);
+  const end = Math.max(now, all.at(-1).timestamp); // a device's clock may be ahead
 
   // If all points are older than the range, the charts reach back to the last one.
   const first = all.findIndex((point) => point.timestamp >= end - range);
@@ -62,6 +79,8 @@ export function Numbers({ points: all, range, now }) {
       ${names.filter(isShown).map((name) => html`<${Field} key=${name} name=${name} points=${points} seconds=${seconds} end=${end} />`)}
     </ul>
     <div class="choice field-choice" role="group" aria-label="Fields to chart">
-      ${names.map((name) => html`<button type="button" aria-pressed=${isShown(name)} onClick=${() => toggle(name)}>${name}</button>`)}
-    </div>`;
+      ${names.slice(0, offered).map((name) => html`<button type="button" aria-pressed=${isShown(name)} onClick=${() => toggle(name)}>${name}</button>`)}
+      ${names.length > offered && html`<button type="button" onClick=${() => setOffered(offered * 5)}>${plural(names.length - offered, "more field")}…</button>`}
+    </div>
+    <${Omissions} isCut=${points.some((point) => point.isCut)} older=${all.slice(0, first).filter((point) => point.arrived >= end - range).length} />`;
 }

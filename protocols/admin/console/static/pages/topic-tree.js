@@ -1,6 +1,7 @@
 // A live tree of MQTT topics. It is a subscription with the user's permissions while the page is visible.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request } from "../api.js";
+import { now } from "../clock.js";
 import {
   Alert,
   Badge,
@@ -20,9 +21,9 @@ import { openForm } from "../dialogs.js";
 import { count, dateTime, duration, plural, rate } from "../format.js";
 import { isOutage } from "../freshness.js";
 import { birthTopicOf } from "../payload/decoding.js";
-import { preview } from "../payload/viewer.js";
+import { Preview } from "../payload/viewer.js";
 import { useAllowed } from "../permissions.js";
-import { navigate, route, setQuery, usePageTenant } from "../state.js";
+import { hrefWith, navigate, route, setQuery, usePageTenant } from "../state.js";
 import { TopicKey } from "./topic-key.js";
 import { TopicLeaf } from "./topic-leaf.js";
 import { useRetainedValues, useTree } from "./topic-model.js";
@@ -44,13 +45,13 @@ function bindBranch(vhost, node) {
         label: "Topic filter",
         value: node.children ? `${node.topic}/#` : node.topic,
         required: true,
-        help: ({ filter }) => html`<${TopicKey} value=${filter} />`,
+        help: ({ filter }) => html`<${TopicKey} value=${filter} topic=${node.topic} />`,
       },
       { name: "kind", label: "Store in", options: { topics: "Kafka topic", queues: "Queue" } },
       { name: "name", label: "Name", type: "name", value: logNameOf(node.topic), required: true },
     ],
     async submit({ filter, kind, name }) {
-      await checkTopicKey(filter);
+      await checkTopicKey(filter, node.topic);
       const url = kind + path`/${vhost}/${name}`;
       const missing = await request("GET", url).then(
         () => false,
@@ -73,7 +74,11 @@ function bindBranch(vhost, node) {
 
 function Row({ node, index, open, onToggle, onBind }) {
   const name = node.name ? html`<span class="name clipped">${node.name}</span>` : html`<${Muted}>(empty)<//>`;
-  const select = () => setQuery({ topic: node.topic });
+  function select() {
+    // On a phone, an open topic covers the tree, so Back must return to it.
+    if (route.get().query.topic) setQuery({ topic: node.topic });
+    else location.hash = hrefWith({ topic: node.topic });
+  }
   return html`
     <tr aria-rowindex=${index + 2} aria-current=${route.get().query.topic === node.topic ? "true" : null}>
       <td style=${{ "--depth": String(Math.min(node.depth, 12)) }}><div class="tree-level" title=${node.topic}>
@@ -85,9 +90,9 @@ function Row({ node, index, open, onToggle, onBind }) {
             : html`<button type="button" class="leaf" aria-label="Open ${node.topic}" onClick=${select}>${name}</button>`
         }
       </div></td>
-      <td class="clipped preview">${node.last?.retained && html`<${Badge}>retained<//> `}${node.last && preview(node.last)}</td>
-      <td class="text-end age">${node.last?.timestamp > 0 && duration(Date.now() - node.last.timestamp)}</td>
-      <td class="text-end wide">${rate(node.rate(Date.now()))}</td>
+      <td class="clipped preview">${node.last?.retained && html`<${Badge}>retained<//> `}${node.last && html`<${Preview} message=${node.last} />`}</td>
+      <td class="text-end age">${node.last?.timestamp > 0 && duration(now() - node.last.timestamp)}</td>
+      <td class="text-end wide">${rate(node.rate(now()))}</td>
       <td class="text-end wide">${count(node.messages)}</td>
       ${onBind && html`<td class="text-end"><${Button} variant="quiet" icon="git-fork" label="Bind ${node.topic}" onClick=${() => onBind(node)}><span class="wide">Bind</span><//></td>`}
     </tr>`;

@@ -1,9 +1,9 @@
 // How a payload is decoded, and the page's side of the worker that does it.
 //
-// A decoding is {gzip, format, type, charset}: whether the payload is compressed, its format or "", the name of a
-// Protobuf message, and the character set of a text that is not UTF-8. It comes from the user's choice, or else from
-// the content type and the topic. The bytes are never examined for it,
-// because a wrong guess would show values that were never sent.
+// A decoding is {gzip, format, schema, type, charset}: whether the payload is compressed, its format or "", the index
+// of a Protobuf schema and the name of a message in it, and the character set of a text that is not UTF-8. It comes from
+// the user's choice for the topic, or else from the content type and the topic. Neither the bytes nor the choice for
+// another topic are taken as a hint, because a wrong guess would show values that were never sent.
 import { payloadBytes } from "../format.js";
 import { createStore } from "../state.js";
 import { charsetOf } from "./text.js";
@@ -21,15 +21,16 @@ const timeLimit = 10000; // ms for one request to the worker
 /** The user's decodings, by the topic or routing key of the messages. */
 export const choices = createStore(new Map());
 
-/** The .proto files that the user has picked, as {texts, types}. They never leave the browser. */
-export const schema = createStore({ texts: [], types: [] });
+/** Each set of .proto files that the user has picked, as {name, texts, types}, oldest first. They never leave the browser. */
+export const schemas = createStore([]);
 
 const scopeOf = (message) => message.topic ?? message.routing_key ?? "";
 
 /** Returns the decoding that a message states. */
 function statedDecoding(message) {
   const properties = message.properties ?? message;
-  const stated = (name) => String(properties[name] ?? properties.headers?.[name.replace("_", "-")] ?? "");
+  const header = (name) => Object.entries(properties.headers ?? {}).find(([key]) => key.toLowerCase() === name)?.[1];
+  const stated = (name) => String(properties[name] ?? header(name.replace("_", "-")) ?? "");
   const mediaType = stated("content_type").split(";")[0].trim().toLowerCase();
   const isSparkplug = /^spBv1\.0\/[^/]+\/[ND](BIRTH|DEATH|DATA|CMD)\//.test(message.topic ?? message.key ?? "");
   return {
@@ -48,8 +49,8 @@ export function birthTopicOf(topic) {
 
 export function decodingOf(message) {
   const decoding = { ...statedDecoding(message), ...choices.get().get(scopeOf(message)) };
-  const { types } = schema.get();
-  if (!types.includes(decoding.type)) decoding.type = types.length === 1 ? types[0] : undefined;
+  decoding.schema ??= schemas.get().findLastIndex(({ types }) => types.includes(decoding.type));
+  if (!schemas.get()[decoding.schema]?.types.includes(decoding.type)) decoding.type = undefined;
   return decoding;
 }
 
@@ -93,16 +94,22 @@ function ask(request, signal) {
   return answer;
 }
 
-/** Parses .proto files, and makes them the schema. It fails with the parser's error. */
-export async function pickSchema(files) {
+/** Parses .proto files, and makes them the schema of a message's topic or routing key. It fails with the parser's error. */
+export async function pickSchema(message, files) {
+  const name = [...files].map((file) => file.name).join(", ");
   const texts = await Promise.all([...files].map((file) => file.text()));
-  schema.set({ texts, types: await ask({ task: "types", schema: texts }) });
+  const types = await ask({ task: "types", schema: texts });
+  schemas.set([...schemas.get(), { name, texts, types }]);
+
+  const isTypeOpen = types.length === 1 && !statedDecoding(message).type;
+  choose(message, { schema: schemas.get().length - 1, ...(isTypeOpen && { type: types[0] }) });
 }
 
 /**
- * Resolves to {numbers, summary, data, json} or {error} for each message. numbers are [path, number] pairs, summary is
- * the start of the content as text, data is the payload without compression, and json is the value of a binary format.
- * brief leaves out the last two. A Sparkplug message may have its birth message in the field birth.
+ * Resolves to {samples, isCut, summary, data, json} or {error} for each message. The first two are those of samplesOf in
+ * numbers.js, summary is the start of the content as text, data is the payload without compression, and json is the
+ * value of a binary format. brief leaves out the last two.
+ * A Sparkplug message may have its birth message in the field birth.
  */
 export async function decode(messages, { brief = false, signal } = {}) {
   const births = new Set(messages.map((message) => message.birth));
@@ -113,7 +120,7 @@ export async function decode(messages, { brief = false, signal } = {}) {
     decoding: decodingOf(message),
   }));
   try {
-    return await ask({ task: "decode", items, brief, schema: schema.get().texts }, signal);
+    return await ask({ task: "decode", items, brief, schemas: schemas.get().map(({ texts }) => texts) }, signal);
   } catch (error) {
     return messages.map(() => ({ error: error.message }));
   }

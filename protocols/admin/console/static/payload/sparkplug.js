@@ -209,10 +209,43 @@ function withValues(message, definitions) {
 export const decodeSparkplug = (data, { birth }) =>
   withValues(decodeProtobuf(schema, "Payload", data), birth && parseBirth(birth));
 
-/** Returns the values of a payload by the names of its metrics. A metric may have only the alias of its birth message. */
+/** Returns the name of a metric. It may have only the alias of its birth message. */
+const nameOf = ({ name, alias, datatype }) =>
+  (name || `alias ${alias}`) + (datatype === unknownType ? " (type unknown)" : "");
+
+/** Returns the last value of each metric of a payload, by name. */
 export function sparkplugValues({ metrics = [] }) {
-  const nameOf = ({ name, alias, datatype }) =>
-    (name || `alias ${alias}`) + (datatype === unknownType ? " (type unknown)" : "");
   const valueOf = ({ value }) => (value?.metrics ? sparkplugValues(value) : value);
   return Object.fromEntries(metrics.map((metric) => [nameOf(metric), valueOf(metric)]));
+}
+
+const maxTime = 8.64e15; // of a Date
+
+/** Yields [timestamp, path, value] for each metric, also in templates. One without a time has that of what contains it. */
+function* readingsOf({ metrics = [] }, time, prefix = "") {
+  for (const metric of metrics) {
+    const timestamp = metric.timestamp > 0 && metric.timestamp < maxTime ? metric.timestamp : time;
+    const path = prefix + nameOf(metric);
+    if (metric.value?.metrics) yield* readingsOf(metric.value, timestamp, `${path}.`);
+    else yield [timestamp, path, metric.value];
+  }
+}
+
+/**
+ * Returns the values of a payload, grouped by their times. A payload may have several samples of a metric, such as those
+ * that an edge node has stored while it was offline.
+ * @returns {{timestamp?: number, value: Object<string, *>}[]}
+ */
+export function sparkplugMoments(payload) {
+  const moments = [];
+  const latest = new Map(); // by timestamp
+  const time = payload.timestamp > 0 && payload.timestamp < maxTime ? payload.timestamp : undefined;
+  for (const [timestamp, path, value] of readingsOf(payload, time)) {
+    if (!latest.has(timestamp) || path in latest.get(timestamp).value) {
+      moments.push({ timestamp, value: Object.create(null) });
+      latest.set(timestamp, moments.at(-1));
+    }
+    latest.get(timestamp).value[path] = value;
+  }
+  return moments;
 }

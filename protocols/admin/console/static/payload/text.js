@@ -37,3 +37,11 @@ export function unescapeUnicode(json) {
     return /["\\\p{C}\p{Zl}\p{Zp}]/u.test(character) ? sequence : character;
   });
 }
+
+/**
+ * Returns at most the first length UTF-16 units of a text, without half a character at the end.
+ * @param {string} text
+ * @param {number} length
+ * @returns {string}
+ */
+export const cutText = (text, length) => text.slice(0, length).replace(/[\ud800-\udbff]$/, "");

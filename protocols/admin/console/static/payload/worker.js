@@ -1,14 +1,13 @@
 // Decodes payloads. This runs in a worker, which the page ends if a payload takes too long.
 import { CBORTag, decodeCBOR, decodeMessagePack } from "../lib/decoders.js";
+import { LongNumber, parseIfJSON, samplesOf } from "./numbers.js";
 import { decodeProtobuf, messageTypes, shortestFloat } from "./protobuf.js";
-import { decodeSparkplug, sparkplugValues } from "./sparkplug.js";
-import { decodeText } from "./text.js";
+import { decodeSparkplug, sparkplugMoments, sparkplugValues } from "./sparkplug.js";
+import { cutText, decodeText } from "./text.js";
 
 const maxUncompressed = 8 << 20; // bytes
 const maxValues = 100000; // of one payload
 const maxDepth = 64;
-const maxNumbers = 100;
-const maxNumberDepth = 4;
 const summaryLength = 80;
 
 async function gunzip(data) {
@@ -38,7 +37,7 @@ function floatsOf(data, marker) {
 }
 
 /**
- * Returns a decoded value with only the types of JSON. Bytes become hexadecimal text, large integers decimal text, and
+ * Returns a decoded value with only the types of JSON. Bytes become hexadecimal text, large integers a LongNumber, and
  * the numbers among floats lose the digits that were never sent.
  */
 function plain(value, floats, budget = { left: maxValues }, depth = 0) {
@@ -46,7 +45,8 @@ function plain(value, floats, budget = { left: maxValues }, depth = 0) {
   const inner = (item) => plain(item, floats, budget, depth + 1);
   const name = (key) => (typeof key === "string" ? key : JSON.stringify(inner(key)));
 
-  if (typeof value === "bigint") return Number.isSafeInteger(Number(value)) ? Number(value) : String(value);
+  if (typeof value === "bigint")
+    return Number.isSafeInteger(Number(value)) ? Number(value) : new LongNumber(String(value));
   if (typeof value === "number" && !Number.isFinite(value)) return String(value);
   if (typeof value === "number")
     return floats.has(value) && !Number.isSafeInteger(value) ? shortestFloat(value) : value;
@@ -68,61 +68,35 @@ const decoders = {
   protobuf: (data, { schema, type }) => decodeProtobuf(schema, type, data),
 };
 
-// Digits with a leading zero, or more than a float can hold, are an identifier.
-const decimal = /^[+-]?(0|[1-9]\d{0,14})(\.\d+)?(e[+-]?\d{1,2})?$/i;
-const states = new Map(Object.entries({ true: 1, false: 0, on: 1, off: 0, online: 1, offline: 0 }));
-
-/** Returns [number] for a number, also in a string, [0 or 1, text] for a value with two states, and otherwise null. */
-function numberOf(value) {
-  if (Number.isFinite(value)) return [value];
-  if (typeof value !== "string" && typeof value !== "boolean") return null;
-
-  const text = String(value).trim();
-  if (decimal.test(text)) return [Number(text)];
-  return states.has(text.toLowerCase()) ? [states.get(text.toLowerCase()), text] : null;
+/** Returns why a decoder has failed. One that reads past the end of its input only names its own buffer. */
+function describeFailure(error) {
+  const isCutOff =
+    error instanceof RangeError && /bounds|out of range|insufficient data|typed array length/i.test(error.message);
+  return isCutOff ? "It ends in the middle of a value." : String(error?.message ?? error).slice(0, 300);
 }
 
-/** Returns a list of [path, number, state]; see numberOf. A value that is itself a number has the path "value". */
-function numbersOf(value, path = [], found = []) {
-  const number = numberOf(value);
-  if (number) found.push([path.join(".") || "value", ...number]);
-  if (value === null || typeof value !== "object" || path.length === maxNumberDepth) return found;
-
-  for (const [name, field] of Object.entries(value)) {
-    if (found.length < maxNumbers) numbersOf(field, [...path, name], found);
-  }
-  return found;
-}
-
-function parseIfJSON(text) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
-  }
-}
-
-/** Returns {data, json, numbers, summary} or {error}; see decode in decoding.js. */
-async function decodeOne({ data, birth, decoding }, { schema, brief }) {
+/** Returns {data, json, samples, isCut, summary} or {error}; see decode in decoding.js. */
+async function decodeOne({ data, birth, decoding }, { schemas, brief }) {
   try {
     if (decoding.gzip) data = await gunzip(data);
 
-    let value, json, text;
+    let value, json, text, moments;
     if (decoding.format) {
-      const decoded = decoders[decoding.format](data, { schema, birth, type: decoding.type });
+      const decoded = decoders[decoding.format](data, { schema: schemas[decoding.schema], birth, type: decoding.type });
       value = plain(decoded, floatsOf(data, floatMarkers[decoding.format]));
       json = JSON.stringify(value);
-      if (decoding.format === "sparkplug") value = sparkplugValues(value);
-      text = JSON.stringify(value);
+      const isSparkplug = decoding.format === "sparkplug";
+      text = isSparkplug ? JSON.stringify(sparkplugValues(value)) : json;
+      moments = isSparkplug && sparkplugMoments(value);
     } else {
       text = decodeText(data, decoding.charset);
       value = parseIfJSON(text);
     }
 
-    const digest = { numbers: numbersOf(value), summary: text.slice(0, summaryLength) };
+    const digest = { ...samplesOf(moments || [{ value }]), summary: cutText(text, summaryLength) };
     return brief ? digest : { ...digest, data, json };
   } catch (error) {
-    return { error: String(error?.message ?? error).slice(0, 300) };
+    return { error: describeFailure(error) };
   }
 }
 
