@@ -4,9 +4,13 @@
 package textfile
 
 import (
+	"bytes"
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"io"
 	"os"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -18,6 +22,27 @@ func decoder() transform.Transformer { return unicode.BOMOverride(transform.Nop)
 func Decode(content []byte) []byte {
 	text, _, _ := transform.Bytes(decoder(), content) // invalid UTF-16 becomes U+FFFD, and is no error
 	return text
+}
+
+// ErrNotUTF8 is the error for a text in another encoding, such as Windows-1252.
+var ErrNotUTF8 = errors.New("the text is not UTF-8; save it as UTF-8")
+
+// DecodeStrictly is Decode for a text that must be UTF-8, because a parser would replace what is not. The error wraps
+// ErrNotUTF8, and names the line.
+func DecodeStrictly(content []byte) ([]byte, error) {
+	text := Decode(content)
+	if utf8.Valid(text) {
+		return text, nil
+	}
+
+	number := 1
+	for line := range bytes.Lines(text) {
+		if !utf8.Valid(line) {
+			break
+		}
+		number++
+	}
+	return nil, fmt.Errorf("line %d: %w", number, ErrNotUTF8)
 }
 
 // NewReader returns a reader of the text in r.

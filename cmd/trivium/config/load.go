@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -184,15 +185,19 @@ func (l *Loaded) Differences(other *Loaded) (names []string) {
 }
 
 func (l *Loaded) loadFile(path string, p *problems) {
-	f, err := os.Open(path)
+	content, err := os.ReadFile(path)
 	if err != nil {
 		p.at(path, "", "%v", errors.Unwrap(err))
 		return
 	}
-	defer f.Close()
+	text, err := textfile.DecodeStrictly(content)
+	if err != nil {
+		p.at(path, "", "%v", err)
+		return
+	}
 
 	var doc, more yaml.Node
-	dec := yaml.NewDecoder(textfile.NewReader(f))
+	dec := yaml.NewDecoder(bytes.NewReader(text))
 	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
 		return
 	} else if err != nil {

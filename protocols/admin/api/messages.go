@@ -116,5 +116,6 @@ type Message struct {
 	Count       int64           `json:"message_count"`
 	Properties  json.RawMessage `json:"properties"`
 	Encoding    string          `json:"payload_encoding"`
+	Truncated   bool            `json:"truncated,omitempty"` // the payload has fewer than payload_bytes
 	Payload     string          `json:"payload"`
 }

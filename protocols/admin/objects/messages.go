@@ -19,7 +19,6 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/amqpmessage"
-	"github.com/trivium-mq/trivium/storage/textfile"
 )
 
 const (
@@ -57,13 +56,13 @@ func publishJSON(c *request.Caller, req *api.PublishToExchangeRequest) (_ *api.P
 	if err := conn.AllowPublisher(definitions.ExchangeName(req.Name)); err != nil {
 		return nil, err
 	}
-	raw, err := c.ReadBody(publishLimit, rest.MaxDecoded)
+	raw, err := c.ReadText(publishLimit, rest.MaxDecoded)
 	if err != nil {
 		return nil, err
 	}
 
 	b := &req.Body
-	if err := c.Decode(textfile.Decode(raw), rest.MaxDecoded, b); err != nil {
+	if err := c.Decode(raw, rest.MaxDecoded, b); err != nil {
 		return nil, err
 	}
 
@@ -261,6 +260,7 @@ func message(s *request.Backend, d *kernel.Delivery, ready int64, b *api.GetSett
 	msg.Exchange, msg.Key, msg.Properties = describeRecord(s, d.Record, topic)
 	if b.Truncate != nil {
 		payload = payload[:min(len(payload), int(*b.Truncate))]
+		msg.Truncated = len(payload) < msg.Bytes
 	}
 	if *b.Encoding == "base64" || !utf8.Valid(payload) {
 		msg.Payload, msg.Encoding = base64.StdEncoding.EncodeToString(payload), "base64"

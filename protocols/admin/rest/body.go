@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/storage/textfile"
 )
 
 const (
@@ -59,6 +60,18 @@ func (q *Request) ReadBody(limit, decoded int64) ([]byte, error) {
 		return nil, bodyError(err)
 	}
 	return raw.Bytes(), nil
+}
+
+// ReadText is ReadBody for a text, which curl sends as its file was saved. The result is UTF-8.
+func (q *Request) ReadText(limit, decoded int64) ([]byte, error) {
+	raw, err := q.ReadBody(limit, decoded)
+	if err != nil {
+		return nil, err
+	}
+	if raw, err = textfile.DecodeStrictly(raw); err != nil {
+		return nil, BadRequest(err.Error())
+	}
+	return raw, nil
 }
 
 // copyBody copies the remainder of a large body, with a deadline for each chunk.

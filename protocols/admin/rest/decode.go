@@ -13,7 +13,6 @@ import (
 
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-	"github.com/trivium-mq/trivium/storage/textfile"
 )
 
 const (
@@ -34,12 +33,12 @@ func (q *Request) decodeBody(request reflect.Value) error {
 		return nil
 	}
 
-	raw, err := q.ReadBody(cmp.Or(op.MaxBody, smallBody), MaxDecoded)
+	raw, err := q.ReadText(cmp.Or(op.MaxBody, smallBody), MaxDecoded)
 	if err != nil {
 		return err
 	}
 
-	raw = bytes.TrimSpace(textfile.Decode(raw)) // curl sends a file as it was saved
+	raw = bytes.TrimSpace(raw)
 	body, items := request.FieldByName("Body"), request.FieldByName("Items")
 	switch {
 	case items.IsValid() && bytes.HasPrefix(raw, []byte("[")):
