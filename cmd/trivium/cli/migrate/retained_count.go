@@ -65,6 +65,7 @@ func checkNoneHidden(ctx context.Context, uri, caFile string, read int) error {
 		}
 	}
 	return fmt.Errorf("it counts %d, and has sent %d; let this user read both # and $SYS/#, "+
+		"set check_retain_source to false, so that it also sends the messages of users who may no longer publish them, "+
 		"and repeat the command when no client changes retained messages. Topics that begin with $ are not copied", counted, read)
 }
 
