@@ -42,6 +42,12 @@ func preconditionOf(ctx context.Context) *Precondition {
 	return p
 }
 
+// CheckPrecondition returns the error of a context's precondition, if that does not hold now. It is for a change that acts
+// outside the catalog before its first command.
+func (c *Client) CheckPrecondition(ctx context.Context) error {
+	return preconditionOf(ctx).verify(c.State())
+}
+
 // verify returns the error of a precondition that does not hold. p may be nil.
 func (p *Precondition) verify(state *catalog.State) error {
 	if p == nil {

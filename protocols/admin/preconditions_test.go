@@ -179,7 +179,7 @@ func TestPreconditionsProtectEveryKindOfObject(t *testing.T) {
 			t.Errorf("%s after refused changes: got the ETag %s, want still %s", o.path, now, read)
 		}
 
-		n.expect(t, anySuccess, put, o.path, other, api.IfMatchHeader, `"another", W/`+read)
+		n.expect(t, anySuccess, put, o.path, other, api.IfMatchHeader, `"another", W/`+strings.TrimSuffix(read, `"`)+`-gzip"`)
 		if o.second != "" {
 			n.expect(t, failed, put, o.path, o.first, api.IfMatchHeader, read)
 			n.expect(t, anySuccess, put, o.path, o.second) // as RabbitMQ's tools send it
@@ -194,7 +194,36 @@ func TestPreconditionsProtectEveryKindOfObject(t *testing.T) {
 	}
 }
 
-func TestETagsCoverNeitherSecretsNorCounters(t *testing.T) {
+func TestPreconditionsProtectEveryDeletion(t *testing.T) {
+	n := start(t)
+	for _, o := range conditionalPuts {
+		n.expect(t, anySuccess, http.MethodPut, o.path, o.first)
+	}
+
+	for _, o := range slices.Backward(conditionalPuts) {
+		if o.hasNone || o.exists {
+			continue
+		}
+		read := n.etag(t, o.path)
+		n.expect(t, http.StatusPreconditionFailed, http.MethodDelete, o.path, "", api.IfMatchHeader, `"another"`)
+		n.expect(t, anySuccess, http.MethodDelete, o.path, "", api.IfMatchHeader, read)
+	}
+}
+
+func TestETagOfAQueueDoesNotMatchItsSuccessor(t *testing.T) {
+	n := start(t)
+	const path = "queues/%2F/jobs"
+	n.mustSend(t, http.MethodPut, path, `{"durable":true}`)
+	read := n.etag(t, path)
+	n.mustSend(t, http.MethodDelete, path, "")
+	n.mustSend(t, http.MethodPut, path, `{"durable":true}`)
+
+	n.expect(t, http.StatusPreconditionFailed, http.MethodDelete, path, "", api.IfMatchHeader, read)
+
+	n.expect(t, http.StatusOK, http.MethodGet, path, "")
+}
+
+func TestETagsCoverSecretsButNoCounters(t *testing.T) {
 	n := start(t)
 	webhook := func(secret string) string {
 		return `{"stopped":true,"value":{"src-queue":"q","dest-uri":"` + n.url + `/` + secret + `","dest-headers":{"X-Key":"` + secret + `"}}}`
@@ -212,9 +241,10 @@ func TestETagsCoverNeitherSecretsNorCounters(t *testing.T) {
 	n.mustSend(t, http.MethodPost, "exchanges/%2F/amq.default/publish",
 		`{"routing_key":"q","properties":{},"payload":"x","payload_encoding":"string"}`)
 
-	for path, want := range before {
-		if got := n.etag(t, path); got != want {
-			t.Errorf("%s: got the ETag %s, want still %s", path, got, want)
+	for path, old := range before {
+		hasSecret := path == "users/u" || path == "parameters/shovel/%2F/s"
+		if got := n.etag(t, path); (got != old) != hasSecret {
+			t.Errorf("%s: got the ETag %s after %s, want another one: %t", path, got, old, hasSecret)
 		}
 	}
 	if _, text := n.expect(t, http.StatusOK, http.MethodGet, "parameters/shovel/%2F/s?redact=true", ""); strings.Contains(text, "two") {
@@ -227,6 +257,9 @@ func TestPreconditionsAreNeverIgnored(t *testing.T) {
 	twoQuotas := `{"vhost":"/","limits":{"max-queues":5,"max-connections":5}}`
 
 	n.expect(t, http.StatusBadRequest, http.MethodPut, "definitions", `{}`, api.IfNoneMatchHeader, "*")
+	n.expect(t, http.StatusBadRequest, http.MethodDelete, "queues/%2F/q/contents", "", api.IfMatchHeader, "*")
+	n.expect(t, http.StatusPreconditionFailed, http.MethodPatch, "roles/r", `{}`, api.IfMatchHeader, "*")
+	n.expect(t, http.StatusPreconditionFailed, http.MethodPost, "rules/%2F/guest", `{}`, api.IfMatchHeader, "*")
 	n.expect(t, http.StatusBadRequest, http.MethodPut, "quotas", twoQuotas, api.IfNoneMatchHeader, "*")
 	n.expect(t, http.StatusPreconditionFailed, http.MethodPut, "users/guest?dry_run=true", `{"tags":"administrator"}`,
 		api.IfNoneMatchHeader, "*")

@@ -163,6 +163,9 @@ func (ch *change) dropIfUnread(id kernel.TopicID) {
 
 // closeGroup prepares the deletion of a share group at its leaders; see datagrouppb.Group.
 func (s *Service) closeGroup(ctx context.Context, g shareGroup, when datagroup.CloseIf) (*datagrouppb.CloseResponse, error) {
+	if err := s.cfg.Controller.CheckPrecondition(ctx); err != nil {
+		return nil, err
+	}
 	resp, err := s.ops(g).Close(ctx, when)
 	return resp, closedIfMissing(err)
 }

@@ -43,7 +43,7 @@ type Declaration struct {
 	// Lenient ignores unknown fields and parameters, unless they resemble a dry run. It is for the operations that
 	// RabbitMQ has too, because its tools send more than they need, and for those that probes and scrapers call.
 	Lenient bool
-	// Conditional is set for a PUT that takes [Preconditions]. A GET at the same route then returns an ETag.
+	// Conditional is set for a PUT that takes [Preconditions]; see ConditionalPut for the other methods at its path.
 	Conditional bool
 	// Columns lets the parameter columns select fields of the response, as it does for every List.
 	Columns bool

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"net/http"
 	"slices"
 )
 
@@ -21,7 +20,7 @@ const (
 	ErrorChanged = "changed"        // If-Match has failed, because the object was changed or deleted
 )
 
-// Preconditions are the headers that an operation with [Declaration.Conditional] takes.
+// Preconditions are the headers that a change takes; see [Declaration.ConditionalPut].
 type Preconditions struct {
 	// Answers 412 and changes nothing unless the object exists and has this ETag, which GET returns. * matches any.
 	IfMatch []string `header:"If-Match"`
@@ -29,14 +28,11 @@ type Preconditions struct {
 	IfNoneMatch []string `header:"If-None-Match"`
 }
 
-// ConditionalPut returns the conditional PUT at the route of a GET, or nil. If there is one, the GET returns an ETag.
+// ConditionalPut returns the conditional PUT at the path of an operation, which may be the operation itself, or nil. If
+// there is one, a GET returns an ETag, and every other method takes [Preconditions].
 func (d *Declaration) ConditionalPut() *Declaration {
-	if !d.IsRead() {
-		return nil
-	}
-
-	route := http.MethodPut + d.Route[len(http.MethodGet):]
-	i := slices.IndexFunc(declarations, func(put *Declaration) bool { return put.Conditional && put.Route == route })
+	path := d.Paths()[0]
+	i := slices.IndexFunc(declarations, func(put *Declaration) bool { return put.Conditional && put.Paths()[0] == path })
 	if i < 0 {
 		return nil
 	}

@@ -1,11 +1,10 @@
-// Package precondition makes the PUTs of the HTTP API conditional, and gives the GETs their ETags.
+// Package precondition makes the changes of the HTTP API conditional, and gives the GETs their ETags.
 //
-// A handler knows nothing of either. [Prepare] runs before it, and returns the conditions of a PUT as a [Guard]. That
+// A handler knows nothing of either. [Prepare] runs before it, and returns the conditions of a change as a [Guard]. That
 // hands them to the catalog's controller, which checks them with each command of the handler.
 package precondition
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -51,10 +50,10 @@ var versionReaders = map[*api.Declaration]versionReader{
 // Covers reports whether [Prepare] can check the conditions of an operation.
 func Covers(d *api.Declaration) bool { return versionReaders[d] != nil }
 
-// Applies reports whether a request is a GET that returns an ETag, or a PUT with conditions.
+// Applies reports whether a request is a GET that returns an ETag, or a change with conditions.
 func Applies(q *rest.Request) bool {
 	_, hasConditions := q.Preconditions()
-	return hasConditions || q.ConditionalPut() != nil
+	return q.ConditionalPut() != nil && (hasConditions || q.Operation.IsRead())
 }
 
 // Guard holds the conditions of a request. The zero value has none.
@@ -68,10 +67,10 @@ func (g Guard) Context(ctx context.Context) context.Context {
 // Restrict makes the changes of a new connection depend on the conditions. They do not run under their caller's context.
 func (g Guard) Restrict(conn *broker.Conn) { conn.Require(g.precondition) }
 
-// Prepare sets the ETag of a GET, or checks the conditions of a PUT, for a request that it [Applies] to. request points to
+// Prepare sets the ETag of a GET, or checks the conditions of a change, for a request that it [Applies] to. request points to
 // the decoded request. Errors: the statuses 400 and 412.
 func Prepare(b *broker.Broker, q *rest.Request, request any) (Guard, error) {
-	read := versionReaders[cmp.Or(q.ConditionalPut(), q.Operation)]
+	read := versionReaders[q.ConditionalPut()]
 	conditions, _ := q.Preconditions()
 
 	at := &objectAddress{broker: b, request: request}

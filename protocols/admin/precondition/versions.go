@@ -1,10 +1,14 @@
 package precondition
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -28,6 +32,13 @@ func versionOf[T any](kind, name string, object *T, settings func(*T) any) rest.
 // nonNil makes an empty list encode alike on the node that has written it and on those that have decoded it.
 func nonNil(list []string) []string { return append([]string{}, list...) }
 
+// keyedHash stands for values with a secret. Without the cluster's key, an ETag is of no use for testing a guess.
+func (at *objectAddress) keyedHash(values ...any) []byte {
+	mac := hmac.New(sha256.New, at.broker.Node.Identity.Secret)
+	_ = json.NewEncoder(mac).Encode([]any{"etag", at.vhost, at.name, at.user, values}) // GET returns the same values
+	return mac.Sum(nil)
+}
+
 func tenantVersion(state *catalog.State, at *objectAddress) rest.Version {
 	t, _ := state.Tenant(at.vhost)
 	return versionOf("tenant", at.vhost, t, func(t *kernel.Tenant) any {
@@ -38,7 +49,8 @@ func tenantVersion(state *catalog.State, at *objectAddress) rest.Version {
 func userVersion(state *catalog.State, at *objectAddress) rest.Version {
 	u, _ := state.User(at.user)
 	return versionOf("user", at.user, u, func(u *kernel.User) any {
-		return []any{nonNil(u.Tags), nonNil(u.Roles), u.Quotas.With(nil)}
+		password := at.keyedHash(auth.FormatHash(u.Password), auth.ExportScram(u))
+		return []any{nonNil(u.Tags), nonNil(u.Roles), u.Quotas.With(nil), password}
 	})
 }
 
@@ -91,18 +103,21 @@ func limitVersion(state *catalog.State, at *objectAddress) rest.Version {
 	return storedQuotaVersion(state, quota.Scope{Tenant: at.vhost, User: at.user}, at.name)
 }
 
-// namedQuotaVersion is for a request whose body names one quota.
+// namedQuotaVersion is for a request whose body names one quota. The list of quotas has no version.
 func namedQuotaVersion(state *catalog.State, at *objectAddress) (v rest.Version) {
-	body := &at.request.(*api.PutQuotasRequest).Body
-	for name := range body.Limits {
-		v = storedQuotaVersion(state, definitions.ParseScope(body.QuotaScope), name)
+	if req, ok := at.request.(*api.PutQuotasRequest); ok {
+		for name := range req.Body.Limits {
+			v = storedQuotaVersion(state, definitions.ParseScope(req.Body.QuotaScope), name)
+		}
 	}
 	return v
 }
 
 func shovelVersion(state *catalog.State, at *objectAddress) rest.Version {
 	spec, _ := shovel.SpecIn(state, at.vhost, at.name)
-	return versionOf("shovel", at.name, spec, func(spec *shovel.Spec) any { return definitions.DescribeShovel(spec, "") })
+	return versionOf("shovel", at.name, spec, func(spec *shovel.Spec) any {
+		return []any{definitions.DescribeShovel(spec, ""), at.keyedHash(definitions.ShovelWithSecrets(spec))}
+	})
 }
 
 // routeVersion reads the tenant's index of routes, as the change does, because the catalog stores a route under its topic.
@@ -130,6 +145,7 @@ func exchangeLogVersion(state *catalog.State, at *objectAddress) rest.Version {
 	})
 }
 
+// queueVersion, like topicVersion, differs for a later object of the same name, whose messages a DELETE must not take.
 func queueVersion(state *catalog.State, at *objectAddress) rest.Version {
 	addr := kernel.QueueAddress(at.vhost, at.name)
 	if kernel.IsShare(at.name) {
@@ -147,9 +163,9 @@ func queueVersion(state *catalog.State, at *objectAddress) rest.Version {
 			q = t.Queue
 		}
 		if q == nil { // a client has joined it, but none has declared it
-			return nil
+			return g.Created
 		}
-		return []any{q.Type, q.Durable, q.AutoDelete, q.Exclusive, fieldtable.ObjectOf(q.Arguments)}
+		return []any{g.Created, q.Type, q.Durable, q.AutoDelete, q.Exclusive, fieldtable.ObjectOf(q.Arguments)}
 	})
 }
 
@@ -169,7 +185,7 @@ func topicVersion(state *catalog.State, at *objectAddress) rest.Version {
 		kind = "queue"
 	}
 	return versionOf(kind, at.name, t, func(t *kernel.Topic) any {
-		settings := []any{t.Partitions, t.Retention}
+		settings := []any{t.ID, t.Partitions, t.Retention}
 		if len(t.Config) > 0 { // an empty map may be nil on one node only
 			settings = append(settings, t.Config)
 		}

@@ -14,7 +14,7 @@ import (
 type Version struct {
 	Object string // names the object in errors, as in "the user 'sam'"
 	Exists bool
-	// Settings is what the ETag covers. It is encoded as JSON, and must hold no counter and no secret.
+	// Settings is what the ETag covers. It is encoded as JSON, and must hold no counter, and a secret only as a keyed hash.
 	Settings any
 }
 
@@ -28,13 +28,13 @@ func (v Version) ETag() string {
 // Preconditions are the conditions in the headers of a request.
 type Preconditions api.Preconditions
 
-// Preconditions returns the conditions of a PUT. ok is false if it has none.
+// Preconditions returns the conditions of a change. ok is false if it has none, or if the request only reads.
 func (q *Request) Preconditions() (_ Preconditions, ok bool) {
 	p := Preconditions{IfMatch: q.r.Header.Values(api.IfMatchHeader), IfNoneMatch: q.r.Header.Values(api.IfNoneMatchHeader)}
-	return p, q.r.Method == http.MethodPut && len(p.IfMatch)+len(p.IfNoneMatch) > 0
+	return p, !q.Operation.IsRead() && len(p.IfMatch)+len(p.IfNoneMatch) > 0
 }
 
-// ConditionalPut returns the operation whose conditions take the ETag of a GET, or nil.
+// ConditionalPut is api.Declaration.ConditionalPut for the request's operation.
 func (q *Request) ConditionalPut() *api.Declaration { return q.route.put }
 
 // Check returns an error with the status 412 unless the conditions hold for v.
@@ -54,13 +54,14 @@ func (p Preconditions) Check(v Version) error {
 	return nil
 }
 
-// matches reports whether the values of a header list an entity tag, or *. It accepts the weak form too, because a proxy
-// that compresses a response marks its ETag as weak.
+// matches reports whether the values of a header list an entity tag, or *. It compares only the digits that ETag has
+// written, because a proxy that compresses a response marks the tag as weak, or appends the encoding, as in "...-gzip".
 func matches(values []string, etag string) bool {
+	own := strings.TrimSuffix(etag, `"`)
 	for _, value := range values {
 		for tag := range strings.SplitSeq(value, ",") {
 			tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/")
-			if tag == api.AnyETag || tag == etag {
+			if tag == api.AnyETag || strings.HasPrefix(tag, own) {
 				return true
 			}
 		}
@@ -68,9 +69,9 @@ func matches(values []string, etag string) bool {
 	return false
 }
 
-// refusePreconditions fails for a PUT that has conditions which its operation would ignore.
+// refusePreconditions fails for a change that has conditions which its operation would ignore.
 func (q *Request) refusePreconditions() error {
-	if _, ok := q.Preconditions(); ok && !q.Operation.Conditional {
+	if _, ok := q.Preconditions(); ok && q.ConditionalPut() == nil {
 		return BadRequest("this request takes neither If-Match nor If-None-Match; nothing was changed")
 	}
 	return nil

@@ -134,7 +134,7 @@ func (doc *document) parameters(d *api.Declaration, path string) (list openapi3.
 	for _, p := range api.Parameters(d.Options()) {
 		list = append(list, doc.shared(doc.parameter(d.Options(), p)))
 	}
-	if d.Conditional {
+	if !d.IsRead() && d.ConditionalPut() != nil {
 		headers := reflect.TypeFor[api.Preconditions]()
 		for _, p := range api.Parameters(headers) {
 			list = append(list, doc.shared(doc.parameter(headers, p)))
@@ -231,7 +231,7 @@ func (doc *document) responses(d *api.Declaration) *openapi3.Responses {
 		if d.Item() != nil {
 			response.Value.WithJSONSchemaRef(doc.schemas.listOf(d.Item()))
 		}
-		if d.ConditionalPut() != nil {
+		if d.IsRead() && d.ConditionalPut() != nil {
 			response.Value.Headers = openapi3.Headers{api.ETagHeader: {Ref: "#/components/headers/" + api.ETagHeader}}
 		}
 		responses.Set(strconv.Itoa(status), response)
