@@ -106,6 +106,7 @@ const (
 	TagMonitoring    = "monitoring"    // may see everything
 	TagPolicymaker   = "policymaker"   // may change policies in the user's tenants
 	TagManagement    = "management"    // may view the objects that the user has permissions on
+	TagImpersonator  = "impersonator"  // may publish with any user-id
 )
 
 // User is an account. A user without Password and Scram can only be authenticated

@@ -7,17 +7,19 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 )
 
 func TestFormatOfStoredMessages(t *testing.T) {
 	formats.Golden(t, "amqp10", func(version.Number) map[string][]byte {
-		full := storedForm{
-			annotations: wire.Append(nil, wire.Map{{Key: wire.Symbol("x-a"), Value: "b"}}),
-			sections:    wire.Composite(wire.KindProperties, "id"),
-			bodyPrefix:  wire.AppendDataHeader(nil, 300),
-			valueSize:   300,
-			footer:      wire.Append(wire.AppendKind(nil, wire.KindFooter), wire.Map{}),
+		full := amqpmessage.AMQP10Form{
+			Annotations: wire.Append(nil, wire.Map{{Key: wire.Symbol("x-a"), Value: "b"}}),
+			Sections:    wire.Composite(wire.KindProperties, "id"),
+			BodyPrefix:  wire.AppendDataHeader(nil, 300),
+			ValueSize:   300,
+			Footer:      wire.Append(wire.AppendKind(nil, wire.KindFooter), wire.Map{}),
 		}
-		return map[string][]byte{"header": []byte(binaryheader.AMQP10), "empty": new(storedForm).append(nil), "full": full.append(nil)}
+		var empty amqpmessage.AMQP10Form
+		return map[string][]byte{"header": []byte(binaryheader.AMQP10), "empty": empty.Append(nil), "full": full.Append(nil)}
 	})
 }

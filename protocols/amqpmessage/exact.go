@@ -19,6 +19,7 @@ const (
 	ExactKey      = "key"
 	ExactProperty = "properties."
 	ExactHeader   = "headers."
+	exactAMQP10   = "amqp10" // its JSON is the AMQP10Parts
 )
 
 // ExactValue is the original of one exported value.
@@ -26,7 +27,7 @@ type ExactValue struct {
 	// JSON is the value as it was exported. If the message has another by now, somebody has edited it, and AMQP is outdated.
 	JSON json.RawMessage `json:"json"`
 	// AMQP is an AMQP 0-9-1 field table with one entry for each occurrence of the value.
-	AMQP []byte `json:"amqp"`
+	AMQP []byte `json:"amqp,omitempty"`
 }
 
 // Add records the originals of a value that is exported as shown, unless shown says all about them. The originals are
@@ -92,11 +93,28 @@ func (e Exact) Originals(key string, current any) ([]any, error) {
 	return originals, err
 }
 
+// AddAMQP10 records the parts of an AMQP 1.0 message, if it has any.
+func (e Exact) AddAMQP10(parts AMQP10Parts) {
+	if parts != (AMQP10Parts{}) {
+		encoded, _ := json.Marshal(parts) // strings and numbers only
+		e[exactAMQP10] = ExactValue{JSON: encoded}
+	}
+}
+
+// AMQP10 returns what AddAMQP10 has recorded, or nil.
+func (e Exact) AMQP10() (parts *AMQP10Parts, err error) {
+	if recorded, ok := e[exactAMQP10]; ok {
+		err = json.Unmarshal(recorded.JSON, &parts)
+	}
+	return parts, err
+}
+
 // ExactOf returns what ToJSON cannot express of a record's properties and headers.
 func ExactOf(v *kernel.View, topic string) Exact {
 	var r Reader
 	r.Read(v, topic)
 	exact := Exact{}
+	exact.AddAMQP10(amqp10PartsOf(v))
 	for i := range textProperties {
 		if t := &textProperties[i]; r.Properties.Has(t.flag) {
 			value := *t.of(&r.Properties)

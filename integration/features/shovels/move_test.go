@@ -232,7 +232,8 @@ func TestRedriveReturnsOnlyToTheOriginAsOftenAsAsked(t *testing.T) {
 func TestForgedDeathNeedsTheCreatorsPermissions(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
-	dead, allowed, secret := c.queue(nil), c.queue(nil), c.queue(nil)
+	dead, secret := c.queue(nil), c.queue(nil)
+	allowed := c.queue(deadLetterTo(dead))
 	for _, queue := range []string{secret, allowed} {
 		death := amqp.Table{"queue": queue, "reason": "rejected", "count": int64(1)}
 		harness.PublishConfirmed(t, c.Channel, "", dead, amqp.Publishing{
@@ -240,9 +241,11 @@ func TestForgedDeathNeedsTheCreatorsPermissions(t *testing.T) {
 			Headers: amqp.Table{"x-death": []any{death}},
 		})
 	}
+	c.publish("", allowed, "has died")
+	c.reject(allowed, dead)
 
 	user := a.addUser("management", "^("+dead+"|"+allowed+")$")
-	if s := user.run(dead, "redrive", object{}, 1, 1); !strings.Contains(s.LastError, "refused for user") {
+	if s := user.run(dead, "redrive", object{}, 1, 2); !strings.Contains(s.LastError, "refused for user") {
 		t.Errorf("last error: got %q, want a missing permission", s.LastError)
 	}
 	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": secret})
@@ -252,8 +255,8 @@ func TestForgedDeathNeedsTheCreatorsPermissions(t *testing.T) {
 	a.Must(t, "PUT", "vhosts/"+vhost, nil)
 	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": allowed, "vhost": vhost})
 	c.expect(secret)
-	c.expect(allowed, allowed)
-	c.expect(dead, secret)
+	c.expect(allowed, "has died")
+	c.expect(dead, secret, allowed)
 }
 
 func TestInvalidMovesAreRefused(t *testing.T) {

@@ -36,7 +36,8 @@ type ReplaySettings struct {
 type Replay struct {
 	Name  string `json:"name,omitempty"` // of the shovel; absent in a dry run
 	VHost string `json:"vhost"`
-	// Readers are the groups that read the target, or the queues, exchanges and MQTT subscribers that are bound to it.
+	// Readers are the groups that read the target, or the queues, exchanges and MQTT subscribers that are bound to it. A dry run
+	// adds the MQTT clients and shared subscriptions that a sample of the copies would reach.
 	Readers []string `json:"readers"`
 	// Oldest is the RFC 3339 time of the oldest stored message. It is absent unless since is earlier.
 	Oldest string `json:"oldest,omitempty"`

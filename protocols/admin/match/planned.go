@@ -125,7 +125,9 @@ func (p *Planned) User(name string) (report api.MatchReport) {
 	return report
 }
 
-var knownTags = []string{kernel.TagAdministrator, kernel.TagMonitoring, kernel.TagPolicymaker, kernel.TagManagement, "impersonator"}
+var knownTags = []string{
+	kernel.TagAdministrator, kernel.TagMonitoring, kernel.TagPolicymaker, kernel.TagManagement, kernel.TagImpersonator,
+}
 
 func tagWarnings(tags []string) (warnings []string) {
 	for _, tag := range tags {

@@ -85,6 +85,7 @@ func replayMessages(c *request.Caller, req *api.ReplayRequest) (*api.Replay, err
 	}
 
 	if body.DryRun {
+		result.Readers = append(result.Readers, replaySubscribers(c, req, &spec.Target)...)
 		c.Audit(request.Fields{"dry_run": true})
 		if body.Count {
 			result.Count, err = countReplay(c, req, addr, filter)
@@ -195,7 +196,7 @@ func leadsToMQTT(c *request.Caller, first kernel.Exchange) bool {
 	seen := map[string]bool{first.Name: true}
 	for pending := []kernel.Exchange{first}; len(pending) > 0; pending = pending[1:] {
 		from := &pending[0]
-		next := []string{from.Text("alternate-exchange")}
+		next := []string{exchangeInfo(c.Backend, from, nil).Alternate}
 		for _, row := range bindingsFrom(c, from.Tenant, from.Name) {
 			if b := bindingInfo(c.Backend, &row); b.DestinationType == "exchange" {
 				next = append(next, b.Destination)

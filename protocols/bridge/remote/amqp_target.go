@@ -11,11 +11,9 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel"
 )
-
-// headerOriginalUser holds a user_id that the other broker would refuse.
-const headerOriginalUser = "x-original-user-id"
 
 var errNack = errors.New("the broker has rejected the message; a queue may be full")
 
@@ -186,7 +184,7 @@ func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {
 		p.Headers[kernel.HeaderKey] = key
 	}
 	if p.UserId != "" && p.UserId != t.conn.user {
-		p.Headers[headerOriginalUser] = p.UserId
+		p.Headers[amqpmessage.HeaderOriginalUser] = p.UserId
 		p.UserId = ""
 	}
 	return p, err

@@ -201,7 +201,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	}
 
 	if authorize {
-		if err := s.authorize(nil, &spec); err != nil {
+		if err := s.checkRights(&spec); err != nil {
 			return false, err
 		}
 	}
@@ -257,7 +257,16 @@ func (s *Service) CheckPut(spec *Spec) error {
 	if err := cmp.Or(spec.Check(), s.checkReplayVersion(spec.Replay)); err != nil {
 		return err
 	}
-	return s.authorize(nil, spec)
+	return s.checkRights(spec)
+}
+
+// checkRights checks the permissions that a shovel needs when it is set.
+func (s *Service) checkRights(spec *Spec) error {
+	if err := s.authorize(nil, spec); err != nil {
+		return err
+	}
+	old, _ := s.Get(spec.Tenant, spec.Name)
+	return s.authorizePublish(spec, old)
 }
 
 // successor completes the definition that Put stores in place of old, which may be nil.

@@ -434,6 +434,9 @@ func (t *shovelTask) convert(m *Message, spec *Spec, sourceBroker, targetBroker 
 		return err
 	}
 
+	if err := t.s.dropVerified(m, spec); err != nil {
+		return err
+	}
 	if spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil {
 		if err := annotate(spec, t.s.cfg.ClusterID(), m); err != nil {
 			return err
