@@ -239,6 +239,10 @@ func (t *Topic) IsDurableSubscription() bool {
 // producer has written to it before the declaration.
 func (t *Topic) IsOnlyQueue() bool { return t.Queue != nil && !t.Log && !t.Produced }
 
+// ProvisionalNote ends the error of a passive declare for a queue that only a publish has created. A publisher can tell
+// from it that its messages are stored.
+const ProvisionalNote = ", except for a provisional one"
+
 // IsUnclaimed reports whether a Kafka client has created the topic merely by asking for its name, as readers do, and
 // nobody has used it as a topic of their own since: by creating it, or by binding or producing to it while it had no queue.
 func (t *Topic) IsUnclaimed() bool { return t.Log && t.Kept }

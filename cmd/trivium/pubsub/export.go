@@ -19,6 +19,11 @@ import (
 
 // WriteJSON writes a message as one line, which ReadJSON can read. A payload that is not UTF-8 is base64-encoded.
 func (m *Message) WriteJSON(w io.Writer) error {
+	payload := m.Payload
+	if m.encodedBody != nil {
+		payload = m.encodedBody
+	}
+
 	line := struct {
 		Topic      string            `json:"topic"`
 		Exchange   *string           `json:"exchange,omitempty"`
@@ -45,12 +50,13 @@ func (m *Message) WriteJSON(w io.Writer) error {
 		Properties: map[string]any{},
 		Exact:      amqpmessage.Exact{},
 		Tombstone:  m.isTombstone,
-		Payload:    string(m.Payload),
+		Payload:    string(payload),
 	}
 
-	if !utf8.Valid(m.Payload) {
-		line.Payload, line.Encoding = base64.StdEncoding.EncodeToString(m.Payload), "base64"
+	if !utf8.Valid(payload) || m.encodedBody != nil {
+		line.Payload, line.Encoding = base64.StdEncoding.EncodeToString(payload), "base64"
 	}
+	line.Exact.AddAMQP10(m.amqp10)
 	line.Exact.Add(amqpmessage.ExactKey, m.Key, m.Key)
 	line.Exact.AddHeaders(m.Headers, m.fields)
 	for name, value := range m.properties {

@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
@@ -22,6 +24,8 @@ const (
 	maxJSONMessage = 2 * kernel.MaxPayload
 	// A control character takes escapeBytes more than in the payload, as in \u0000. Those bytes do not count.
 	escapeBytes = 5
+	// maxNamedFields limits the calls of Target.UnknownField.
+	maxNamedFields = 100
 )
 
 var errJSONTooLong = fmt.Errorf("the message is longer than %s", humanize.IBytes(maxJSONMessage))
@@ -31,6 +35,7 @@ var errJSONTooLong = fmt.Errorf("the message is longer than %s", humanize.IBytes
 func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, out chan<- Outgoing) error {
 	input := &lineCounter{in: textfile.NewReader(in), line: 1}
 	decoder := jsontext.NewDecoder(input, json.DefaultOptionsV1())
+	named := map[string]bool{} // the unknown fields
 	for {
 		kind := decoder.PeekKind()
 		beginsList := kind == jsontext.KindBeginArray && decoder.StackDepth() == 0
@@ -57,6 +62,13 @@ func ReadJSON(ctx context.Context, in io.Reader, protocol string, to *Target, ou
 			return atLine(line, err)
 		}
 
+		for name := range e.Others {
+			if !slices.Contains(descriptiveFields, name) && !named[name] && len(named) < maxNamedFields && to.UnknownField != nil {
+				named[name] = true
+				to.UnknownField(line, name)
+			}
+		}
+
 		m.line = line
 		if err := Enqueue(ctx, out, m); err != nil {
 			return err
@@ -76,10 +88,29 @@ func readExported(decoder *jsontext.Decoder, input *lineCounter) (e exported, li
 
 	// Unmarshal would replace what is not UTF-8, which would change the message silently.
 	if !utf8.Valid(text) {
-		return e, line, errors.New("the text is not UTF-8")
+		return e, line, textfile.ErrNotUTF8
 	}
-	err = json.Unmarshal(text, &e)
-	return e, line, explainJSONError(err)
+	if err = json.Unmarshal(text, &e); err != nil {
+		return e, line, explainJSONError(withField(text, err))
+	}
+	return e, line, nil
+}
+
+// withField names the field of a message in the error of a type that decodes itself, which does not know it.
+func withField(text []byte, err error) error {
+	wrong, ok := errors.AsType[*json.UnmarshalTypeError](err)
+	var values map[string]json.RawMessage
+	if !ok || wrong.Field != "" || json.Unmarshal(text, &values) != nil {
+		return err
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		alone, _ := json.Marshal(map[string]json.RawMessage{name: values[name]}) // the value is valid JSON
+		if wrong.Field == "" && json.Unmarshal(alone, new(exported)) != nil {
+			wrong.Field = name
+		}
+	}
+	return wrong
 }
 
 // explainJSONError rewords those errors of the decoder that speak of Go.

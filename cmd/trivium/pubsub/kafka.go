@@ -51,9 +51,37 @@ func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, er
 	return c, nil
 }
 
+// anyPartition is the partition of a record that had none before.
+const anyPartition = -1
+
+// keepingPartitioner leaves a loaded record in its partition, if the topic has that. Kafka's clients do not agree on the
+// partition of a key, so hashing the key again could split its records. Other records go where the library would put them.
+type keepingPartitioner struct{}
+
+// ForTopic implements kgo.Partitioner.
+func (keepingPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
+	const stickyBytes = 64 << 10 // the library's default
+	return keepingTopicPartitioner{kgo.UniformBytesPartitioner(stickyBytes, true, true, nil).ForTopic(topic).(kgo.TopicBackupPartitioner)}
+}
+
+type keepingTopicPartitioner struct{ kgo.TopicBackupPartitioner }
+
+// RequiresConsistency implements kgo.TopicPartitioner. If it is true, the library offers all partitions, in order.
+func (p keepingTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+	return r.Partition >= 0 || p.TopicBackupPartitioner.RequiresConsistency(r)
+}
+
+// PartitionByBackup implements kgo.TopicBackupPartitioner.
+func (p keepingTopicPartitioner) PartitionByBackup(r *kgo.Record, n int, backup kgo.TopicBackupIter) int {
+	if r.Partition >= 0 && int(r.Partition) < n {
+		return int(r.Partition)
+	}
+	return p.TopicBackupPartitioner.PartitionByBackup(r, n, backup)
+}
+
 func publishKafka(ctx context.Context, s *Server, to *Target, messages <-chan Outgoing) (int, error) {
 	c, err := dialKafka(ctx, s, kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(30*time.Second),
-		kgo.MaxBufferedBytes(windowBytes))
+		kgo.MaxBufferedBytes(windowBytes), kgo.RecordPartitioner(keepingPartitioner{}))
 	if err != nil {
 		return 0, err
 	}

@@ -29,15 +29,38 @@ type exported struct {
 	Properties fieldtable.Object `json:"properties"`
 	Exact      amqpmessage.Exact `json:"exact"`
 	Tombstone  bool              `json:"tombstone"`
-	Truncated  bool              `json:"truncated"`
+	Truncated  *bool             `json:"truncated"`
+	Bytes      int               `json:"payload_bytes"`
 	Payload    *string           `json:"payload"`
 	Encoding   string            `json:"payload_encoding"`
+
+	// A retained message has these in place of Properties.
+	ContentType     string `json:"content_type"`
+	ContentEncoding string `json:"content_encoding"`
+
+	Others map[string]ignored `json:",embed"`
+}
+
+// ignored discards a JSON value.
+type ignored struct{}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (*ignored) UnmarshalJSON([]byte) error { return nil }
+
+// descriptiveFields are the other fields of Trivium's exports. They say where and how the original was stored.
+var descriptiveFields = []string{
+	"offset", "timestamp", "arrived", "state", "settled", "redelivered", "message_count", "qos", "expires_at",
+	"kind", "name", "topic_kind", "due", "fingerprint", "dead_letter", "groups", "incomplete",
 }
 
 // outgoing converts the message for a publish to a target.
 func (e *exported) outgoing(protocol string, to *Target) (m Outgoing, err error) {
 	if m.Payload, err = e.payload(); err != nil {
 		return m, err
+	}
+	if e.Truncated == nil && len(m.Payload) < e.Bytes { // RabbitMQ does not mark a payload that it has cut
+		return m, fmt.Errorf("the payload has %d bytes, and payload_bytes is %d, so it was cut short when it was exported; "+
+			"if you have shortened it yourself, remove the field payload_bytes", len(m.Payload), e.Bytes)
 	}
 	if err := cmp.Or(e.setProperties(&m), e.setKey(&m), e.setHeaders(&m)); err != nil {
 		return m, err
@@ -46,10 +69,17 @@ func (e *exported) outgoing(protocol string, to *Target) (m Outgoing, err error)
 		m.key = &e.MQTTTopic // a delivery over AMQP does not show a record key that is the topic
 	}
 	m.isTombstone = (m.isTombstone || e.Tombstone) && len(m.Payload) == 0
+	m.partition = e.Partition
+	if m.amqp10, err = e.Exact.AMQP10(); err != nil {
+		return m, fmt.Errorf("exact.amqp10: %w", explainJSONError(err))
+	}
 
 	switch protocol {
 	case MQTT:
 		m.name = e.MQTTTopic
+		if e.Exchange == nil && e.Partition == nil { // a retained message, or one that mosquitto_sub has printed
+			m.name = cmp.Or(m.name, e.Topic)
+		}
 		return m, checkForMQTT(&m, to)
 	case AMQP, AMQP10:
 		m.name = cmp.Or(e.RoutingKey, e.Topic)
@@ -64,7 +94,7 @@ func (e *exported) payload() ([]byte, error) {
 	switch {
 	case e.Payload == nil:
 		return nil, errors.New("the message has no payload")
-	case e.Truncated:
+	case valueOf(e.Truncated):
 		return nil, errors.New("the payload was cut short when it was exported; export it with `trivium sub`, or replay it")
 	case e.Encoding == "" || e.Encoding == "string":
 		return []byte(*e.Payload), nil
@@ -100,7 +130,7 @@ func (e *exported) setKey(m *Outgoing) error {
 }
 
 func (e *exported) setProperties(m *Outgoing) error {
-	m.properties = properties{}
+	m.properties = presentProperties(properties{contentType: e.ContentType, contentEncoding: e.ContentEncoding})
 	for name, value := range e.Properties {
 		if name == "headers" {
 			continue

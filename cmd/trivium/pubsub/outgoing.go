@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 )
 
 // Outgoing is a message to publish. Only ReadJSON sets more than its payload. The settings of a Target take precedence.
@@ -26,6 +27,8 @@ type Outgoing struct {
 	headers     fieldtable.Table
 	properties  properties // nil if the message has no AMQP or MQTT form
 	isTombstone bool
+	partition   *int32                   // of the original, if it had one
+	amqp10      *amqpmessage.AMQP10Parts // nil if AMQP 0-9-1 can express the message
 }
 
 // nameIn returns the routing key or MQTT topic of the message.
@@ -119,7 +122,8 @@ func (m *Outgoing) forAMQP10(to *Target, user string) *amqp10.Message {
 		}
 	}
 
-	if kind := p.text(messageType); kind != "" {
+	isDecoded := m.setTypedBody(out)
+	if kind := p.text(messageType); kind != "" && !isDecoded {
 		out.Annotations[annotationType] = kind
 	}
 	if to.Delay > 0 {
@@ -131,6 +135,7 @@ func (m *Outgoing) forAMQP10(to *Target, user string) *amqp10.Message {
 	if len(p) > 0 || to.ContentType != "" {
 		out.Properties = p.forAMQP10(to, user)
 	}
+	m.setAMQP10Properties(out)
 	return out
 }
 
@@ -189,7 +194,10 @@ func (m *Outgoing) forMQTT(to *Target) *paho.Publish {
 }
 
 func (m *Outgoing) forKafka(to *Target, topic string) *kgo.Record {
-	r := &kgo.Record{Topic: topic, Value: m.Payload}
+	r := &kgo.Record{Topic: topic, Value: m.Payload, Partition: anyPartition}
+	if m.partition != nil && to.Key == "" {
+		r.Partition = *m.partition
+	}
 	if m.isTombstone {
 		r.Value = nil
 	}

@@ -22,18 +22,20 @@ func TestLoadStopsAtTheLineOfABadMessage(t *testing.T) {
 	s := start(t, "q")
 	const good = `{"payload":"a"}`
 	for input, want := range map[string]string{
-		good + "\n\n" + `{"payload":"a","truncated":true}`:          "line 3: the payload was cut short",
-		"\uFEFF" + good + "\r\n" + `{"payload":{"id":1}}`:           "line 2: payload must not be a JSON object",
-		"[\n" + good + ",\n" + `{"payload":a}]`:                     "line 3: invalid character",
-		"[\n" + good:                                                "line 2: ",
-		"[" + good + "]\n[]\n{}":                                    "line 3: the message has no payload",
+		good + "\n\n" + `{"payload":"a","truncated":true}`:  "line 3: the payload was cut short",
+		"\uFEFF" + good + "\r\n" + `{"payload":{"id":1}}`:   "line 2: payload must not be a JSON object",
+		"[\n" + good + ",\n" + `{"payload":a}]`:             "line 3: invalid character",
+		good + "\n" + `{"payload":"ab","payload_bytes":3}`:  "line 2: the payload has 2 bytes",
+		good + "\n" + `{"payload":"a","headers":["k","v"]}`: "line 2: headers must not be a JSON array",
+		"[\n" + good:             "line 2: ",
+		"[" + good + "]\n[]\n{}": "line 3: the message has no payload",
 		good + "\n" + `{"payload":"","properties":{"priority":""}}`: "line 2: ",
 		good + "\n" + "{\"payload\":\"M\xfcller\"}":                 "line 2: the text is not UTF-8",
 	} {
 		s.expect(false, input, "pub --json q", want, "confirmed before it: 1 message")
 	}
 
-	s.expectPayloads("a a a a a a a", "q")
+	s.expectPayloads("a a a a a a a a a", "q")
 }
 
 func TestLoadHasOnlyAPublishersRightsAndFollowsEdits(t *testing.T) {
@@ -99,6 +101,96 @@ func TestLoadNamesTheLineThatTheBrokerRefuses(t *testing.T) {
 
 	s.expect(false, routed+"\n"+unroutable+"\n"+routed, "pub --json --exchange amq.direct",
 		"after 1 confirmed", "line 2: no queue is bound", "some may be stored")
+}
+
+func TestLoadNamesOnlyTheFieldsThatNoExportHas(t *testing.T) {
+	s := start(t, "from", "to")
+	s.run("", "pub", "from", "job")
+	s.run("", "pub", "-p", "mqtt", "--retain", "lamps/1", "on")
+	got := s.API().Must(t, "POST", "queues/%2F/from/get", `{"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"}`)
+	exports := got + s.export("from") + s.run("", "retained", "list", "-o", "json") + s.run("", "find", "--text", "job", "-o", "json") +
+		s.run("", "sub", "-p", "kafka", "from", "--until", "0s", "-o", "json")
+
+	if _, all, err := s.try(exports, "pub", "--json", "to"); err != nil || all != "" {
+		t.Errorf("got %q and the error %v, want neither", all, err)
+	}
+	s.expect(true, `{"payload":"a","header":{}}`, "pub --json to", `line 1: unknown field "header"`)
+	cut := s.API().Must(t, "POST", "queues/%2F/from/get", `{"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto", "truncate": 2}`)
+	s.expect(false, cut, "pub --json to", "cut short")
+}
+
+func TestPublishToAMissingQueueFails(t *testing.T) {
+	s := start(t, "deleted")
+	s.run("", "queue", "delete", "deleted", "--yes")
+	s.run("", "topic", "create", "events")
+
+	s.expect(false, `{"payload":"a"}`, "pub --json deleted", `queue "deleted" does not exist`)
+	s.expect(false, "", "pub deleted a", `queue "deleted" does not exist`)
+	for _, name := range []string{"provisional", "provisional", "events"} {
+		s.expect(true, "a\nb\n", "pub "+name)
+	}
+	s.expectPayloads("a b a b", "provisional")
+	s.expectPayloads("a b", "events")
+}
+
+func TestLoadKeepsThePartitionsThatTheTargetHas(t *testing.T) {
+	const partitions = 4
+	s := start(t)
+	s.run("", "topic", "create", "accounts", "--partitions", fmt.Sprint(partitions))
+	var input strings.Builder
+	for partition := range partitions + 2 {
+		fmt.Fprintf(&input, `{"key":"same","partition":%d,"payload":"%[1]d"}`, partition)
+	}
+
+	s.run(input.String(), "pub", "--json", "-p", "kafka", "accounts")
+
+	records, err := harness.Records(t.Context(), s.DialKafka(t, kgo.ConsumeTopics("accounts")), partitions+2)
+	harness.Must(t, err)
+	for _, r := range records {
+		if was, _ := strconv.Atoi(string(r.Value)); was < partitions && int(r.Partition) != was {
+			t.Errorf("got the partition %d, want %d", r.Partition, was)
+		}
+	}
+}
+
+func TestLoadKeepsAMQP10BodiesAndTheirOrder(t *testing.T) {
+	s := start(t, "from", "to")
+	_, session, err := s.OpenAMQP10(t, "guest", "guest")
+	harness.Must(t, err)
+	sender, err := session.NewSender(t.Context(), "/queues/from", nil)
+	harness.Must(t, err)
+	subject := &amqp10.MessageProperties{Subject: new("reading"), GroupSequence: new(uint32(3))}
+	sent := []*amqp10.Message{
+		{Value: "text"},
+		{Data: [][]byte{{0xff}}},
+		{Value: map[string]any{"kwh": int32(7)}, Properties: subject},
+		{Value: []byte("binary")},
+		{Sequence: [][]any{{int64(1)}, {"two"}}},
+		{Data: [][]byte{{1}, {2}}, Properties: subject},
+	}
+	for _, m := range sent {
+		harness.Must(t, harness.SendAccepted(t.Context(), sender, m))
+	}
+	receiver, err := session.NewReceiver(t.Context(), "/queues/to", nil)
+	harness.Must(t, err)
+
+	searched := s.export("from")
+	received := s.run("", "sub", "-p", "amqp10", "from", "--count", fmt.Sprint(len(sent)), "-o", "json")
+	for _, export := range []string{searched, received} {
+		for _, command := range []string{"pub --json to", "pub --json -p amqp10 to"} {
+			s.expect(true, export, command)
+			for i, want := range sent {
+				got, err := receiver.Receive(t.Context(), nil)
+				harness.Must(t, err)
+				harness.Must(t, receiver.AcceptMessage(t.Context(), got))
+				hasProperties := want.Properties == nil || reflect.DeepEqual(got.Properties, want.Properties)
+				hasBody := reflect.DeepEqual([]any{got.Value, got.Data, got.Sequence}, []any{want.Value, want.Data, want.Sequence})
+				if !hasProperties || !hasBody {
+					t.Errorf("%s, message %d: got %+v, want %+v", command, i, got, want)
+				}
+			}
+		}
+	}
 }
 
 // generator draws the parts of messages.

@@ -97,7 +97,8 @@ func (c *Client) checkNotProvisional(ctx context.Context, addr kernel.ShareGroup
 		return ok && !provisional
 	})
 	if err == nil && provisional {
-		return NoQueue(addr.Tenant, addr.Topic)
+		return kernel.Errorf(kernel.CodeNotFound, "queue", addr.Topic, "no queue '%s' in vhost '%s'%s",
+			addr.Topic, addr.Tenant, kernel.ProvisionalNote)
 	}
 	return err
 }

@@ -303,9 +303,13 @@ func pubCommand() *cobra.Command {
 			}
 			to.QueueUndeclared = func() {
 				fmt.Fprintf(cmd.ErrOrStderr(),
-					"No client has declared the queue %q. If queues.auto_create allows it, the first publish creates it.\n"+
-						"It is then deleted after 24 hours unless it is declared, bound or read.\n", to.Name)
+					"No client has declared the queue %q, so a publish has created it.\n"+
+						"It is deleted after 24 hours unless it is declared, bound or read.\n", to.Name)
 			}
+			to.UnknownField = func(line int, name string) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "trivium: warning: line %d: unknown field %.100q, which has no effect\n", line, name)
+			}
+			to.BothVersions = isJSON && !cmd.Flags().Changed("protocol")
 
 			to.Blocked = func(reason string) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "The broker has blocked this publisher: %s. Waiting; see `trivium status`.\n",
