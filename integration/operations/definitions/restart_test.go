@@ -183,3 +183,34 @@ func TestEditedFileUndoesNoChangeInACluster(t *testing.T) {
 	api.As("app", "current").Expect(t, 200, "GET", "whoami", nil)
 	api.Expect(t, 404, "GET", "users/gone", nil)
 }
+
+func TestStartSkipsWhatWouldDiscardAndTriesItAgain(t *testing.T) {
+	t.Parallel()
+	n := startWithFile(t, harness.Binary(t), `
+queues: [{name: jobs, vhost: /}, {name: idle, vhost: /}]
+policies:
+  - {name: cap, vhost: /, pattern: ^jobs$, definition: {max-length: 10}}
+  - {name: other, vhost: /, pattern: ^idle$, definition: {max-length: 30}}`)
+	n.API().Must(t, "PUT", "policies/%2F/cap", `{"pattern": "^jobs$", "definition": {"max-length": 1000}}`)
+	ch := n.channel("/")
+	publish(t, ch, "", "jobs", 50)
+	publish(t, ch, "", "undeclared", 5)
+
+	n.restart("name: cap,", "name: cap, priority: 0,", "max-length: 30", "max-length: 20",
+		"queues: [", "queues: [{name: undeclared, vhost: /, arguments: {x-max-length: 1}}, ")
+
+	n.expectIn("policies/%2F/other", `"max-length":20`)
+	for range 2 {
+		awaitProblem(t, n.API(), "queue 'jobs' in vhost '/' would drop 40 of 50 messages")
+		awaitProblem(t, n.API(), "queue 'undeclared' in vhost '/' would drop 4 of 5 messages")
+		n.expectIn("queues/%2F/jobs", `"messages":50,`)
+		n.expectIn("queues/%2F/undeclared", `"messages":5,`)
+		n.restart()
+	}
+
+	n.trivium("queue purge jobs --yes")
+	n.trivium("queue delete undeclared --yes")
+	n.restart()
+	n.expectIn("policies/%2F/cap", `"max-length":10}`)
+	awaitProblem(t, n.API(), "")
+}

@@ -20,12 +20,12 @@ const (
 // digest stands for a part of a file in an importRecord.
 type digest [digestSize]byte
 
-// importRecord remembers the file that a start has imported last, so that the next start can tell an edit of the file
-// from an operator's change of the cluster. It holds only salted digests. docs/internals/formats/catalog.md has its
-// format.
+// importRecord remembers a file, so that the next start can tell an edit of the file from an operator's change of the
+// cluster. The cluster has one for the file that was imported last, and each node one for the file of its own last start.
+// It holds only salted digests. docs/internals/formats/catalog.md has its format.
 type importRecord struct {
 	salt  []byte
-	file  digest // of the whole content
+	file  digest // of the whole content; zero if some of its parts are left out
 	parts map[digest]bool
 }
 
@@ -52,6 +52,16 @@ func (r *importRecord) encode() []byte {
 		value = append(value, part[:]...)
 	}
 	return value
+}
+
+// without returns a copy that lacks some parts, so that a later start takes those for edits.
+func (r *importRecord) without(parts ...digest) importRecord {
+	rest := importRecord{salt: r.salt, file: r.file, parts: maps.Clone(r.parts)}
+	for _, part := range parts {
+		rest.file = digest{}
+		delete(rest.parts, part)
+	}
+	return rest
 }
 
 // digestOf returns the digest of values that hold no password in clear.

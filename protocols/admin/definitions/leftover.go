@@ -20,6 +20,11 @@ var leftSections = []string{
 // Clients may add bindings, so a binding that only the cluster has is normally not reported. It gets a warning only if
 // the import adds another binding between the same objects, or if known has that warning from an earlier import.
 func importWarnings(b *Cluster, f *File, known []string) []api.ImportProblem {
+	return compareLeftovers(b, f, known).file.warnings
+}
+
+// compareLeftovers returns the comparison whose warnings are those of importWarnings.
+func compareLeftovers(b *Cluster, f *File, known []string) *Changes {
 	c := &Changes{b: b, options: Options{KeepOmitted: true}, file: newDocument()}
 	c.file.keeps = func(section string) bool {
 		isBindings := section == "bindings" || section == "topic_bindings" // an export chooses between the two
@@ -53,7 +58,7 @@ func importWarnings(b *Cluster, f *File, known []string) []api.ImportProblem {
 			c.file.report(false, warning)
 		}
 	}
-	return c.file.warnings
+	return c
 }
 
 func isLeftByImport(change *objectChange, d api.DefinitionsDifference) bool {
@@ -84,7 +89,11 @@ func Warnings(b *Cluster, text []byte, ofThisStart, earlier []string) (lines []s
 		return nil
 	}
 
-	all := importWarnings(b, f, slices.Concat(ofThisStart, earlier))
+	c := compareLeftovers(b, f, slices.Concat(ofThisStart, earlier))
+	all := append(c.stillSkipped(ofThisStart), c.file.warnings...)
+	if isBehind(b) {
+		all = slices.Insert(all, 0, behindTheCluster)
+	}
 	if slices.Contains(ofThisStart, editedWithUpgrade.String()) { // no comparison can tell which differences are those edits
 		all = slices.Insert(all, 0, editedWithUpgrade)
 	}

@@ -15,17 +15,23 @@ import (
 // selection chooses what a start imports of its file. Tenants, queues, topics, exchanges and bindings are always
 // declared, because messages would be lost without them. Every other entry is imported only if
 //
-//   - it differs from those of the last imported file, or
+//   - it differs both from those of the last imported file and from those of the node's own last file, or
 //   - the start creates the user, tenant, exchange or topic that it belongs to, whose deletion has also deleted the entry's object.
 //
 // The parts of a user or a tenant count as separate entries. For example, new tags do not bring back an old password.
 type selection struct {
 	b          *Cluster
 	last, next importRecord
+	own        map[digest]bool // the parts of the node's last file
 
-	isFileEdited   bool // the content differs from that of the last imported file
-	isFileRecorded bool // last is the record of this content
-	adopts         bool // an older program has imported the last file, so all entries count as imported
+	isFileEdited   bool // the content is that of neither of those files
+	isFileRecorded bool // next has the parts of this content already
+	adopts         bool // the edits of the file are unknown, so no entry counts as one
+	keepsRecord    bool // the cluster's record stays, because it is that of another file
+
+	withheld []digest              // the parts that only the node's last file has; another node may have replaced them since
+	skipped  []digest              // the parts that skipLosses has left out
+	policies map[objectID][]digest // the parts of each policy
 
 	users    map[string]userState // those that the file names
 	created  map[objectID]bool    // the tenants, exchanges and topics that the start creates; a queue counts as a topic
@@ -86,7 +92,13 @@ func (s *selection) secretDiffers(part ...any) bool {
 
 func (s *selection) record(part digest) (isNew bool) {
 	s.next.parts[part] = true
-	return !s.adopts && !s.last.parts[part]
+	if s.adopts || s.last.parts[part] {
+		return false
+	}
+	if s.own[part] {
+		s.withheld = append(s.withheld, part)
+	}
+	return !s.own[part]
 }
 
 // selects reports whether to import an entry of a tenant that needs a user. Either name may be empty.
@@ -257,7 +269,7 @@ func (s *selection) stateOf(user string) userState {
 
 func (s *selection) markDeleted(user string) {
 	s.users[user] = userDeleted
-	s.warn(userKind.name, user, "it was deleted, or added to the file together with an upgrade, "+
+	s.warn(userKind.name, user, "it was deleted, or is new in a file whose edits are unknown, "+
 		"so a start skips the entries that name it; remove them, or give the user a new password in the file")
 }
 
@@ -291,18 +303,25 @@ func (s *selection) reduceRights(f *File) {
 func (s *selection) reducePoliciesAndParameters(f *File) {
 	// The copy for RabbitMQ of one of the trivium_policies must not take the place of a skipped original.
 	own := map[objectID]bool{}
+	selectsPolicy := func(id objectID, text []any) bool {
+		s.policies[id] = append(s.policies[id], s.next.digestOf(text...))
+		return s.selects(s.differs(text...), id.vhost, "")
+	}
 	f.OwnPolicies = keepEntries(f, "trivium_policies", f.OwnPolicies, func(v *policyEntry, text []any) bool {
-		own[objectID{v.kind(), v.VHost, v.Name}] = true
-		return s.selects(s.differs(text...), v.VHost, "")
+		id := objectID{v.kind(), v.VHost, v.Name}
+		own[id] = true
+		return selectsPolicy(id, text)
 	})
 	f.Policies = keepEntries(f, "policies", f.Policies, func(v *policyEntry, text []any) bool {
-		return !own[objectID{v.kind(), v.VHost, v.Name}] && s.selects(s.differs(text...), v.VHost, "")
+		id := objectID{v.kind(), v.VHost, v.Name}
+		return !own[id] && selectsPolicy(id, text)
 	})
 
 	f.Parameters = keepEntries(f, "parameters", f.Parameters, func(v *parameterEntry, text []any) bool {
 		switch v.Component {
 		case ComponentOperatorPolicy:
-			return !own[objectID{operatorPolicyKind, v.VHost, v.Name}] && s.selects(s.differs(text...), v.VHost, "")
+			id := objectID{operatorPolicyKind, v.VHost, v.Name}
+			return !own[id] && selectsPolicy(id, text)
 		case ComponentVHostLimits:
 			return s.selects(s.differs(text...), v.VHost, "")
 		case ComponentShovel:

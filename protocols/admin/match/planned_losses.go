@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
 )
 
 // Loss is what a change would discard from one queue, topic or group.
@@ -18,6 +19,9 @@ type Loss struct {
 	Text     string // a clause
 	Messages int64  // an upper bound, or 0 if none is known
 	IsExact  bool   // exactly that many messages would be discarded
+
+	Tenant, Name string           // of the queue or topic
+	Policies     []*kernel.Policy // those that apply to it before or after the change
 }
 
 // Losses describes the stored messages that the draft's lower limits and shorter retentions would discard in some tenants.
@@ -46,6 +50,9 @@ func (d *Draft) Losses(ctx context.Context, stats *status.Service, tenants ...st
 		g := &groups[i]
 		if loss := f.ofQueue(g); loss.Text != "" {
 			loss.Text = fmt.Sprintf("queue '%s' in vhost '%s' %s", g.Name, g.Address.Tenant, loss.Text)
+			loss.Tenant, loss.Name = g.Address.Tenant, g.Name
+			old, next := metacache.GroupSubject(g.Topic, g.Spec), metacache.GroupSubject(f.planned(g.Topic), g.Spec)
+			loss.Policies = f.policiesOf(loss.Tenant, old, next)
 			losses = append(losses, loss)
 		}
 		if b := backlogOf(g); g.Spec.Owner && b.messages > backlogs[g.Topic.ID].messages {
@@ -56,6 +63,8 @@ func (d *Draft) Losses(ctx context.Context, stats *status.Service, tenants ...st
 		t := &topics[i]
 		if loss := f.ofTopic(t, backlogs[t.ID]); loss.Text != "" {
 			loss.Text = fmt.Sprintf("topic '%s' in vhost '%s' %s", t.Name, t.Tenant, loss.Text)
+			loss.Tenant, loss.Name = t.Tenant, t.Name
+			loss.Policies = f.policiesOf(t.Tenant, metacache.TopicSubject(t.Topic), metacache.TopicSubject(f.planned(t.Topic)))
 			losses = append(losses, loss)
 		}
 	}
@@ -103,6 +112,17 @@ func (f *lossFinder) planned(t *kernel.Topic) *kernel.Topic {
 		return next
 	}
 	return t
+}
+
+// policiesOf returns the policies that apply to an object before or after the change.
+func (f *lossFinder) policiesOf(tenant string, old, next policy.Subject) (list []*kernel.Policy) {
+	for view, subject := range map[*metacache.View]policy.Subject{f.now: old, f.after: next} {
+		if t, ok := view.Tenant(tenant); ok {
+			effective := t.Policies().For(subject)
+			list = append(list, effective.Policy, effective.Operator)
+		}
+	}
+	return slices.DeleteFunc(list, func(p *kernel.Policy) bool { return p == nil })
 }
 
 func (f *lossFinder) retentions(t *kernel.Topic) (old, next kernel.Retention) {
