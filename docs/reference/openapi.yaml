@@ -1109,6 +1109,8 @@ paths:
           in: query
           description: Fails if the exchange has bindings.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -1204,6 +1206,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/exchanges/{vhost}/{name}/publish:
     post:
@@ -1691,7 +1695,10 @@ paths:
       tags: [Access]
       summary: Restore an external identity
       description: Needs the tag administrator. Refuses unknown input.
-      parameters: [{name: user, in: path, required: true, schema: {type: string}}]
+      parameters:
+        - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/identities/{user}/revocation/matches:
     get:
@@ -2492,6 +2499,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/operator-policies/{vhost}/{name}/matches:
     post:
@@ -2661,6 +2670,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -2815,6 +2826,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -2906,6 +2919,8 @@ paths:
           in: query
           description: Answers 409 and changes nothing if stored messages would be discarded or skipped.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/policies/{vhost}/{name}/matches:
     post:
@@ -3120,6 +3135,8 @@ paths:
           in: query
           description: Fails if the queue has messages.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -3320,6 +3337,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/QuotaList'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: putQuotas
@@ -3360,6 +3378,7 @@ paths:
         "200":
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/QuotaList'}}}
+          headers: {ETag: {$ref: '#/components/headers/ETag'}}
         default: {$ref: '#/components/responses/Error'}
   /api/rebalance/queues:
     post:
@@ -3425,6 +3444,8 @@ paths:
       description: Needs the tag administrator. Refuses unknown input.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RolePatch'}}}}
       responses:
@@ -3438,6 +3459,8 @@ paths:
       description: Needs the tag administrator. Refuses unknown input.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -3650,6 +3673,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -3731,6 +3756,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/RuleSet'}}}}
       responses:
@@ -3753,6 +3780,8 @@ paths:
           in: query
           description: Deletes only the MQTT rules.
           schema: {type: boolean}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -4074,6 +4103,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -4093,6 +4124,8 @@ paths:
           schema: {type: string}
         - {name: user, in: path, required: true, schema: {type: string}}
         - {name: exchange, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/dry_run'}
       responses:
         "200": {$ref: '#/components/responses/Stops'}
@@ -4180,6 +4213,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -4457,6 +4492,8 @@ paths:
       parameters:
         - {name: user, in: path, required: true, schema: {type: string}}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/users:
     get:
@@ -4551,6 +4588,8 @@ paths:
       description: Needs the tag administrator. Ignores unknown input.
       parameters:
         - {name: user, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -4751,6 +4790,8 @@ paths:
           required: true
           schema: {type: string}
         - {name: name, in: path, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
       responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/vhosts:
     get:
@@ -4819,6 +4860,8 @@ paths:
           description: A tenant. The default tenant is /, which is %2F in a URL.
           required: true
           schema: {type: string}
+        - {$ref: '#/components/parameters/If-Match'}
+        - {$ref: '#/components/parameters/If-None-Match'}
         - {$ref: '#/components/parameters/max_discard'}
         - name: dry_run
           in: query
@@ -6170,6 +6213,11 @@ components:
           nullable: true
           description: 'by section: how many are, or would be, written'
           additionalProperties: {type: integer}
+        outside:
+          type: array
+          description: outside repeats the warnings about the shovels and webhooks that an import into one tenant connects to another tenant, broker or address.
+          items: {$ref: '#/components/schemas/ImportProblem'}
+          x-omitempty: true
         problems: {type: array, nullable: true, items: {$ref: '#/components/schemas/ImportProblem'}}
         warnings:
           type: array
@@ -6639,6 +6687,10 @@ components:
         properties: {nullable: true}
         redelivered: {type: boolean}
         routing_key: {type: string}
+        truncated:
+          type: boolean
+          description: the payload has fewer than payload_bytes
+          x-omitempty: true
     MessageFilter:
       type: object
       properties:
@@ -7524,7 +7576,7 @@ components:
         readers:
           type: array
           nullable: true
-          description: readers are the groups that read the target, or the queues, exchanges and MQTT subscribers that are bound to it.
+          description: readers are the groups that read the target, or the queues, exchanges and MQTT subscribers that are bound to it. A dry run adds the MQTT clients and shared subscriptions that a sample of the copies would reach.
           items: {type: string}
         vhost: {type: string}
         warning:

@@ -12,6 +12,9 @@ type ImportReport struct {
 	Problems []ImportProblem `json:"problems"`
 	Warnings []ImportProblem `json:"warnings,omitempty"` // unknown fields, and where the cluster will differ from the file
 	Merge    *Merge          `json:"merge,omitempty"`    // set if a file of several tenants is imported into one
+	// Outside repeats the warnings about the shovels and webhooks that an import into one tenant connects to another tenant,
+	// broker or address.
+	Outside []ImportProblem `json:"outside,omitempty"`
 }
 
 // maxListedProblems is how many problems an error message names.

@@ -21,7 +21,7 @@ import (
 func ImportRefusal(r *api.ImportReport) error {
 	// Other warnings may explain a problem, as that of a misspelled field does. These describe an import that is not made.
 	warnings := slices.DeleteFunc(slices.Clone(r.Warnings), func(w api.ImportProblem) bool {
-		return w.Reason == createdStopped || w.Reason == stoppedByImport
+		return w.Reason == createdStopped || w.Reason == stoppedByImport || slices.Contains(r.Outside, w)
 	})
 	return api.DescribeProblems(slices.Concat(r.Problems, warnings))
 }
@@ -51,6 +51,7 @@ func (p *Plan) Report() api.ImportReport {
 	return api.ImportReport{
 		Problems: p.problems,
 		Warnings: p.warnings,
+		Outside:  p.outside,
 		Objects: map[string]int{
 			"users":              len(p.users),
 			"vhosts":             len(p.vhosts),

@@ -194,7 +194,7 @@ func (c *Changes) check(f *File) *Plan {
 	w := newWriter(Importer{Connect: c.options.Connect})
 	defer w.close()
 
-	final := draft{File: File{Globals: f.Globals}, fromRabbitMQ: f.isRabbitMQExport()}
+	final := draft{File: File{Globals: f.Globals, tenant: f.tenant}, fromRabbitMQ: f.isRabbitMQExport()}
 	for i := range c.list {
 		change := &c.list[i]
 		switch change.Action {

@@ -310,7 +310,11 @@ func (e *exporter) parameters(add func(any)) {
 		for _, spec := range e.b.Shovels.List(tenant) {
 			if spec.Parameters != nil && (spec.Result == nil || e.complete) {
 				owner := e.ownership(spec.Owner, false)
-				add(parameterEntry{spec.Name, e.vhostField(tenant), ComponentShovel, spec.Parameters, api.Bool(spec.Stopped), owner})
+				value := spec.Parameters
+				if e.onlyTenant != "" {
+					value = withoutOwnTenant(value, spec)
+				}
+				add(parameterEntry{spec.Name, e.vhostField(tenant), ComponentShovel, value, api.Bool(spec.Stopped), owner})
 			}
 		}
 	}

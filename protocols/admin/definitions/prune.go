@@ -260,7 +260,7 @@ func (p *pruner) whyRoleSpared(name string) (reason string, counts bool) {
 	case isNamed(p.options.Configured.Roles, name):
 		return sparedForConfig, false
 	case len(holders) > 0:
-		reason = "users still have it: " + listNames(holders)
+		reason = "users still have it: " + ListNames(holders)
 	}
 	return reason, counts
 }

@@ -144,8 +144,11 @@ func (c *Changes) compareShovel(want *object, v *parameterEntry) (list []api.Def
 		return []api.DefinitionsDifference{{Field: "value"}}
 	}
 
-	redacted, actual := shovelKeys(stored.Parameters), shovelKeys(ShovelWithSecrets(stored))
-	given, wanted := shovelKeys(v.Value), shovelKeys(spec.Parameters)
+	// It is no difference whether an end in the shovel's own tenant has a URI.
+	ofStored := func(value json.RawMessage) fields { return shovelKeys(withoutOwnTenant(value, stored, &spec)) }
+	ofFile := func(value json.RawMessage) fields { return shovelKeys(withoutOwnTenant(value, &spec, stored)) }
+	redacted, actual := ofStored(stored.Parameters), ofStored(ShovelWithSecrets(stored))
+	given, wanted := ofFile(v.Value), ofFile(spec.Parameters)
 	for _, key := range []string{keySecret, keyPreviousSecret} {
 		if spec.Webhook != nil && given[key] == nil && redacted[key] == shovel.Redacted {
 			given[key] = shovel.Redacted

@@ -111,21 +111,22 @@ func hasDenial(rules any) bool {
 func riskOfPolicy(change *objectChange, reach match.Reach) string {
 	switch {
 	case len(reach.Tightened) > 0:
-		return "it can discard messages of " + listNames(reach.Tightened)
+		return "it can discard messages of " + ListNames(reach.Tightened)
 	case len(reach.Names) == 0 && change.Action == api.ActionCreate:
 		return ""
 	case len(reach.Names) == 0:
 		return "it changes the settings of later queues"
 	case change.Action != api.ActionCreate || reach.Overlaps || hasLimit(*valueOf[policyEntry](change.want).Definition, ""):
-		return "it can change the settings of " + listNames(reach.Names)
+		return "it can change the settings of " + ListNames(reach.Names)
 	}
 	return ""
 }
 
-// maxNames is how many objects a risk names.
+// maxNames is how many names ListNames quotes.
 const maxNames = 10
 
-func listNames(names []string) string {
+// ListNames quotes the first of one or more names, and counts the others.
+func ListNames(names []string) string {
 	text := "'" + strings.Join(names[:min(len(names), maxNames)], "', '") + "'"
 	if more := len(names) - maxNames; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)

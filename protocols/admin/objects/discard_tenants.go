@@ -66,6 +66,9 @@ func previewDeleteVHost(c *request.Caller, req *api.TenantPath) (*api.DiscardPre
 	p.AddEffect("It has %s with %s, %s and %s.", Counted(sessions, "MQTT session"), Counted(inSessions, "message"),
 		Counted(retained, "retained message"), Counted(delayed, "delayed message"))
 	p.AddEffect("Its exchanges, consumer groups, shovels, routes, policies and permissions are deleted too.")
+	if roles := rolesIn(c, vhost); roles != "" {
+		p.AddEffect("These roles stay, and would give rights in a new tenant of this name: %s.", roles)
+	}
 	return p.DiscardPreview, nil
 }
 

@@ -1,8 +1,11 @@
 package objects
 
 import (
+	"slices"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
@@ -127,6 +130,9 @@ func putVHost(c *request.Caller, req *api.PutVHostRequest) (api.PutResult, error
 		return api.PutResult{}, err
 	}
 
+	if roles := rolesIn(c, name); created && roles != "" {
+		c.Warn("these roles already give rights in the new tenant: " + roles)
+	}
 	if created && c.User.Grant == nil {
 		err := c.Broker.PutPermission(ctx, kernel.Permission{
 			Tenant:    name,
@@ -146,5 +152,25 @@ func deleteVHost(c *request.Caller, req *api.TenantPath) (api.NoContent, error) 
 	if !c.Topology.HasTenant(req.VHost) {
 		return api.NoContent{}, rest.ErrNotFound
 	}
-	return api.NoContent{}, c.Topology.DropTenant(c.Ctx, req.VHost)
+	if err := c.Topology.DropTenant(c.Ctx, req.VHost); err != nil {
+		return api.NoContent{}, err
+	}
+	if roles := rolesIn(c, req.VHost); roles != "" {
+		c.Warn("these roles would give rights in a new tenant of this name: " + roles)
+	}
+	return api.NoContent{}, nil
+}
+
+// rolesIn names the roles that give rights in a tenant, or returns "". A role belongs to no tenant, so it outlives one.
+func rolesIn(c *request.Caller, vhost string) string {
+	var names []string
+	for _, role := range c.Broker.Roles() {
+		if slices.ContainsFunc(role.Rules, func(r kernel.Rule) bool { return access.MatchAny([]string{r.Tenant}, vhost) }) {
+			names = append(names, role.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return definitions.ListNames(names)
 }

@@ -19,10 +19,10 @@ async function download() {
 const describeProblem = ({ kind, name, vhost, reason }) =>
   `${kind} ${name}${vhost ? ` in the tenant ${vhost}` : ""}: ${reason}`;
 
-/** Sends a file. The error of a file with problems lists each on a line. */
+/** Sends a file as it was saved, so that the broker checks its encoding. The error of a file with problems lists each on a line. */
 async function send(url, file) {
   try {
-    return await request("POST", url, { body: await file.text(), timeout: 0 });
+    return await request("POST", url, { body: file, timeout: 0 });
   } catch (error) {
     const problems = error.body?.problems;
     if (problems?.length) {
@@ -46,14 +46,23 @@ async function importFile(url, file) {
   return { text: "Imported the definitions.", warnings, details };
 }
 
-function askToMerge(url, file, vhost, { tenants, users }) {
+function describeMerge(vhost, { tenants, users }) {
   const names = tenants.length > 10 ? `${tenants.slice(0, 10).join(", ")} and more` : tenants.join(", ");
   const leftOut = users > 0 ? ` Its ${plural(users, "user")} and their permissions are left out.` : "";
+  return `The file has objects of the tenants ${names}. All of them would be created in ${vhost}.${leftOut} To restore each tenant by itself, cancel and select “All tenants”.`;
+}
+
+/** Asks before an import into one tenant merges several tenants, or connects that tenant to anything outside it. */
+function askAgain(url, file, vhost, { merge, outside = [] }) {
+  const shovels = outside.slice(0, 10).map(({ name, reason }) => `The shovel ${name}: ${reason}.`);
+  const more = outside.length > 10 && `${plural(outside.length - 10, "more shovel")} would reach outside too.`;
   openForm({
-    title: `Merge ${tenants.length} tenants into ${vhost}?`,
+    title: merge
+      ? `Merge ${merge.tenants.length} tenants into ${vhost}?`
+      : `Import shovels that reach outside ${vhost}?`,
     tenant: vhost,
-    text: `The file has objects of the tenants ${names}. All of them would be created in ${vhost}.${leftOut} To restore each tenant by itself, cancel and select “All tenants”.`,
-    action: "Merge",
+    text: [merge && describeMerge(vhost, merge), ...shovels, more].filter(Boolean).join(" "),
+    action: merge ? "Merge" : "Import",
     danger: true,
     submit: (_, guard) => importFile(guard(url), file),
   });
@@ -75,8 +84,8 @@ function upload(event) {
     action: "Import",
     danger: true,
     async submit(_, guard) {
-      const merge = vhost && (await send(withQuery(url, { dry_run: true }), file)).merge;
-      return merge ? askToMerge(url, file, vhost, merge) : importFile(guard(url), file);
+      const report = vhost ? await send(withQuery(url, { dry_run: true }), file) : {};
+      return report.merge || report.outside ? askAgain(url, file, vhost, report) : importFile(guard(url), file);
     },
   });
 }

@@ -45,9 +45,10 @@ export function Endpoint({ shovel: s, side }) {
       .replace(/\/\/.*@/, "//")
       .replace(/\?.*/, "")
       .replace(/\/REDACTED$/, "/…")}<//></div>`;
-  return queue
-    ? html`<${Link} to=${["queues", vhost || "/", queue]}>${queue}<//>`
-    : html`<span class="name">${name}</span>`;
+  const tenant = vhost || "/";
+  return html`
+    ${queue ? html`<${Link} to=${["queues", tenant, queue]}>${queue}<//>` : html`<span class="name">${name}</span>`}
+    ${tenant !== s.vhost && html`<div><${Muted}>in the tenant ${tenant}<//></div>`}`;
 }
 
 const tones = { running: "good", blocked: "bad", down: "bad", stopped: "warn" };
