@@ -14,6 +14,17 @@ import (
 // as amqpConfirm does. Unlike the clients of the other scenarios, Azure's client does not batch its writes, so it can
 // saturate before the broker does.
 func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
+	return confirmAMQP10(ctx, o, func() (amqp10Sender, error) { return dialAzureSender(ctx, o) })
+}
+
+// amqp10Sender is a connection with a link to the queue of a run.
+type amqp10Sender interface {
+	// send publishes until the time or count is up and everything is accepted.
+	send(ctx context.Context, o Options, publisher uint32, w *window) error
+	Close() error
+}
+
+func confirmAMQP10(ctx context.Context, o Options, dial func() (amqp10Sender, error)) (Result, error) {
 	setup, err := dialAMQP(o.Server, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
@@ -24,20 +35,20 @@ func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
 	}
 
 	var h histogram
-	var senders []*amqp10.Sender
+	var senders []amqp10Sender
 	var windows []*window
 	for range o.Publishers {
-		conn, sender, err := dialAMQP10(ctx, o)
+		sender, err := dial()
 		if err != nil {
 			return Result{}, err
 		}
-		defer conn.Close()
+		defer sender.Close()
 		senders, windows = append(senders, sender), append(windows, newWindow(o.Outstanding, &h))
 	}
 
 	cpu, start := startClock(o)
 	err = parallel(ctx, o.Publishers, func(ctx context.Context, i int) error {
-		return sendAMQP10(ctx, o, uint32(i), senders[i], windows[i])
+		return senders[i].send(ctx, o, uint32(i), windows[i])
 	})
 	elapsed, used, clockErr := stopClock(o, cpu, start)
 	if err := errors.Join(err, clockErr); err != nil {
@@ -55,26 +66,32 @@ func amqp10Confirm(ctx context.Context, o Options) (Result, error) {
 	return res, setup.remove(o.Name)
 }
 
-func dialAMQP10(ctx context.Context, o Options) (*amqp10.Conn, *amqp10.Sender, error) {
+// azureSender is an amqp10Sender on Azure's library.
+type azureSender struct {
+	*amqp10.Conn
+	link *amqp10.Sender
+}
+
+func dialAzureSender(ctx context.Context, o Options) (*azureSender, error) {
 	login := amqp10.SASLTypePlain(cmp.Or(o.User, "guest"), cmp.Or(o.Password, "guest"))
 	conn, err := amqp10.Dial(ctx, "amqp://"+o.Server, &amqp10.ConnOptions{SASLType: login})
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
 	session, err := conn.NewSession(ctx, nil)
 	if err != nil {
-		return nil, nil, errors.Join(err, conn.Close())
+		return nil, errors.Join(err, conn.Close())
 	}
 	sender, err := session.NewSender(ctx, "/queues/"+url.PathEscape(o.Name), nil)
 	if err != nil {
-		return nil, nil, errors.Join(err, conn.Close())
+		return nil, errors.Join(err, conn.Close())
 	}
-	return conn, sender, nil
+	return &azureSender{conn, sender}, nil
 }
 
-// sendAMQP10 runs one publisher until its time or count is up and everything is accepted.
-func sendAMQP10(ctx context.Context, o Options, publisher uint32, sender *amqp10.Sender, w *window) error {
+// send implements amqp10Sender.
+func (s *azureSender) send(ctx context.Context, o Options, publisher uint32, w *window) error {
 	receipts := make(chan amqp10.SendReceipt, max(o.Outstanding, 1))
 	defer close(receipts)
 	go func() { w.close(awaitOutcomes(ctx, receipts, w)) }()
@@ -93,7 +110,7 @@ func sendAMQP10(ctx context.Context, o Options, publisher uint32, sender *amqp10
 
 		payloads.fill(m.Data[0])
 		stamp(m.Data[0], publisher, seq, now())
-		receipt, err := sender.SendWithReceipt(ctx, m, nil)
+		receipt, err := s.link.SendWithReceipt(ctx, m, nil)
 		if err != nil {
 			return err
 		}

@@ -141,42 +141,56 @@ func publish(
 	stop := context.AfterFunc(ctx, func() { w.close(ctx.Err()) })
 	defer stop()
 
+	var buf []byte
+	err := o.paceWrites(run, func(n int) (int, error) {
+		seq, took := w.take(n)
+		if took == 0 {
+			return 0, fmt.Errorf("publisher stopped: %w", w.closed)
+		}
+
+		buf = buf[:0]
+		for i := range took {
+			buf = encode(buf, seq+uint64(i))
+		}
+		_, err := conn.Write(buf)
+		return took, err
+	})
+	if err != nil {
+		return err
+	}
+	return w.drain()
+}
+
+// paceWrites calls write at the rate of one publisher, until ctx ends, its share of Options.Messages is sent, or write
+// fails. write sends at least one and at most n messages, and returns how many.
+func (o Options) paceWrites(ctx context.Context, write func(n int) (int, error)) error {
 	pace, share := newPacer(o.Rate, o.Publishers), o.Messages/max(o.Publishers, 1)
 	// One write holds about writeLimit bytes, counting 64 bytes of framing for each message.
 	limit := max(writeLimit/(o.Size+64), 1)
 	if o.Batch > 0 {
 		limit = min(limit, o.Batch)
 	}
-	var buf []byte
+
 	for sent := 0; share == 0 || sent < share; {
 		n := limit
 		if share > 0 {
 			n = min(n, share-sent)
 		}
-		n = pace.wait(run, n)
+		n = pace.wait(ctx, n)
 		if n == 0 {
 			break
 		}
 
 		for n > 0 {
-			seq, took := w.take(n)
-			if took == 0 {
-				return fmt.Errorf("publisher stopped: %w", w.closed)
-			}
-
-			buf = buf[:0]
-			for i := range took {
-				buf = encode(buf, seq+uint64(i))
-			}
-
-			if _, err := conn.Write(buf); err != nil {
+			written, err := write(n)
+			if err != nil {
 				return err
 			}
-			n -= took
-			sent += took
+			n -= written
+			sent += written
 		}
 	}
-	return w.drain()
+	return nil
 }
 
 // drainQueue consumes until count distinct messages have arrived or the queue has been

@@ -1,7 +1,7 @@
 // Package bench is the load generator behind `trivium bench`. It works with any broker
 // that speaks the scenario's protocol, so that brokers can be compared using one client.
 // The AMQP 0-9-1 and MQTT publishers pre-encode messages and batch writes, so that the broker saturates before the
-// client does. The Kafka and AMQP 1.0 scenarios use client libraries.
+// client does. The Kafka scenarios and amqp10-confirm use client libraries.
 package bench
 
 import (
@@ -27,7 +27,7 @@ type Options struct {
 	Duration    time.Duration // how long publishers run
 	Messages    int           // total to publish, rounded down to a multiple of Publishers; overrides Duration if positive
 	Publishers  int           // connections that publish
-	Consumers   int           // connections that consume in amqp-live; 0 = 1
+	Consumers   int           // connections that consume in amqp-live and mqtt-live; 0 = 1
 	Queues      int           // queues of amqp-live; 0 = 1
 	Outstanding int           // unconfirmed messages a publisher may have
 	Prefetch    int           // unsettled messages a consumer may have in amqp-live and mixed
@@ -37,7 +37,13 @@ type Options struct {
 	Name        string        // queue or topic used
 	PID         int           // broker process whose CPU is measured, 0 = none
 	Partitions  int           // partitions of the Kafka topic
-	Batch       int           // maximum messages per AMQP 0-9-1 or MQTT write, within about 64 KiB; 0 = as many as fit
+	Batch       int           // maximum messages per AMQP or MQTT write, within about 64 KiB; 0 = as many as fit
+
+	// These apply only to mqtt-live.
+	QoS    int
+	MQTT5  bool // MQTT 5 instead of 3.1.1
+	Shared bool // the subscribers share one subscription
+	Topics int  // that each publisher uses in turn; 0 = 1
 }
 
 // limitDuration returns a context that ends when a publisher's time is up. A run that counts messages has no time limit.
@@ -80,6 +86,8 @@ var scenarios = map[string]scenario{
 	"amqp-backlog":   {"publish a backlog with confirms, then consume it; both phases are timed", amqpBacklog},
 	"amqp-live":      {"publish with confirms while consumers receive and ack; latency is end to end", amqpLive},
 	"amqp10-confirm": {"amqp-confirm with Azure's client library for AMQP 1.0", amqp10Confirm},
+	"amqp10-batched": {"amqp-confirm with a client for AMQP 1.0 that batches its writes", amqp10Batched},
+	"mqtt-live":      {"publish while subscribers with clean sessions receive; counts deliveries", mqttLive},
 	"mqtt-qos1":      {"QoS 1 publish to a durable QoS 1 subscription", mqttQoS1},
 	"kafka-produce":  {"produce with acks=all", kafkaProduce},
 	"kafka-consume":  {"produce, then read the log from the start", kafkaConsume},
@@ -119,6 +127,12 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	}
 	if o.Priorities > 0 && !strings.HasPrefix(name, "amqp-") {
 		return Result{}, fmt.Errorf("scenario %s sends no priorities", name)
+	}
+	if o.QoS < 0 || o.QoS > 2 {
+		return Result{}, fmt.Errorf("qos %d is not 0, 1 or 2", o.QoS)
+	}
+	if name != "mqtt-live" && (o.QoS > 0 || o.MQTT5 || o.Shared || o.Topics > 1) {
+		return Result{}, fmt.Errorf("scenario %s takes no qos, mqtt5, shared or topics", name)
 	}
 
 	res, err := s.run(ctx, o)

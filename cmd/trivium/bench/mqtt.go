@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // MQTT 3.1.1 packet types, first byte.
@@ -21,31 +23,40 @@ const (
 // packetIDs is how many packet identifiers a publisher cycles through.
 const packetIDs = 65535
 
-// mqttClient is one MQTT 3.1.1 connection.
+// readBuffer is the size of a connection's read buffer in bytes.
+const readBuffer = 64 << 10
+
+// mqttClient is one MQTT connection. Only mqttLive uses version 5.
 type mqttClient struct {
-	conn net.Conn
-	r    *bufio.Reader
-	buf  []byte
+	conn           net.Conn
+	r              *bufio.Reader
+	buf            []byte
+	version        byte
+	receiveMaximum int // of the broker
 }
 
-func dialMQTT(addr, clientID, user, password string, clean bool) (*mqttClient, error) {
+func dialMQTT(o Options, addr, clientID string, clean bool) (*mqttClient, error) {
 	conn, err := net.DialTimeout("tcp", addr, 5*time.Second)
 	if err != nil {
 		return nil, err
 	}
 
-	c := &mqttClient{conn: conn, r: bufio.NewReaderSize(conn, 256<<10)}
+	c := &mqttClient{conn: conn, r: bufio.NewReaderSize(conn, readBuffer), version: wire.V311, receiveMaximum: packetIDs}
+	if o.MQTT5 {
+		c.version = wire.V5
+	}
+
 	var flags byte
 	body := mqttString(nil, clientID)
 	if clean {
 		flags |= 0x02
 	}
-	if user != "" {
+	if o.User != "" {
 		flags |= 0xC0
-		body = mqttString(mqttString(body, user), password)
+		body = mqttString(mqttString(body, o.User), o.Password)
 	}
 
-	head := append(mqttString(nil, "MQTT"), 4, flags, 0, 0) // keep alive off
+	head := c.appendNoProperties(append(mqttString(nil, "MQTT"), c.version, flags, 0, 0)) // keep alive off
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
 	defer conn.SetDeadline(time.Time{})
 
@@ -53,11 +64,36 @@ func dialMQTT(addr, clientID, user, password string, clean bool) (*mqttClient, e
 	if err == nil && (len(p) < 2 || p[1] != 0) {
 		err = fmt.Errorf("connection refused by CONNACK: % x", p)
 	}
+	if err == nil && o.MQTT5 {
+		err = c.readConnackProperties(p[2:])
+	}
 	if err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("MQTT handshake: %w", err)
 	}
 	return c, nil
+}
+
+// appendNoProperties appends an empty list of properties, if the version has them.
+func (c *mqttClient) appendNoProperties(b []byte) []byte {
+	if c.version == wire.V5 {
+		return append(b, 0)
+	}
+	return b
+}
+
+func (c *mqttClient) readConnackProperties(b []byte) error {
+	properties, _, err := wire.CutProperties(wire.Connack, b)
+	if err != nil {
+		return err
+	}
+
+	for properties.Next() {
+		if properties.ID == wire.PropReceiveMaximum {
+			c.receiveMaximum = int(properties.Num)
+		}
+	}
+	return properties.Err()
 }
 
 func mqttString(b []byte, s string) []byte {
@@ -100,9 +136,9 @@ func (c *mqttClient) call(first byte, body []byte, reply byte) ([]byte, error) {
 }
 
 func (c *mqttClient) subscribe(filter string, qos byte) error {
-	body := append(mqttString([]byte{0, 1}, filter), qos)
+	body := append(mqttString(c.appendNoProperties([]byte{0, 1}), filter), qos)
 	p, err := c.call(mqttSubscribe, body, mqttSuback)
-	if err == nil && (len(p) < 3 || p[2] > 2) {
+	if err == nil && (len(p) < 3 || p[len(p)-1] > 2) {
 		err = fmt.Errorf("subscription refused by SUBACK: % x", p)
 	}
 	return err

@@ -20,7 +20,7 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 
-	sub, err := dialMQTT(o.Server, id, o.User, o.Password, false)
+	sub, err := dialMQTT(o, o.Server, id, false)
 	if err != nil {
 		return Result{}, err
 	}
@@ -45,7 +45,7 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 
 // clearSession discards a persistent session.
 func clearSession(o Options, id string) error {
-	c, err := dialMQTT(o.Server, id, o.User, o.Password, true)
+	c, err := dialMQTT(o, o.Server, id, true)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func publishMQTT(
 	for i := range windows {
 		var err error
 		windows[i] = newWindow(o.Outstanding, &h)
-		if clients[i], err = dialMQTT(target, fmt.Sprintf("bench-pub-%d", i), o.User, o.Password, true); err != nil {
+		if clients[i], err = dialMQTT(o, target, fmt.Sprintf("bench-pub-%d", i), true); err != nil {
 			return Result{}, err
 		}
 		defer clients[i].close()
