@@ -6,6 +6,7 @@
 package mqttstring
 
 import (
+	"encoding/binary"
 	"math"
 	"unicode"
 	"unicode/utf8"
@@ -18,6 +19,10 @@ const MaxLength = math.MaxUint16
 func Valid(b []byte) bool {
 	if len(b) > MaxLength {
 		return false
+	}
+
+	for len(b) >= 8 && isPrintable(binary.LittleEndian.Uint64(b)) {
+		b = b[8:]
 	}
 
 	for i := 0; i < len(b); {
@@ -34,6 +39,13 @@ func Valid(b []byte) bool {
 		i += size
 	}
 	return true
+}
+
+// isPrintable reports whether each of eight bytes is between ' ' and '~'. Every topic name passes through here, some twice.
+func isPrintable(bytes uint64) bool {
+	const each, highBits = 0x0101010101010101, 0x8080808080808080
+	below, above := bytes-each*' ', bytes+each*(0x7F-'~') // a byte outside the range sets its high bit in one of them
+	return (below|above)&highBits == 0
 }
 
 // ToValid replaces each disallowed character and each malformed byte of s with U+FFFD. It removes none, because the

@@ -28,3 +28,19 @@ func TestCutStringEndsInAReplacement(t *testing.T) {
 		t.Errorf("got %d bytes that end in %+q, want a valid string that ends in U+FFFD", len(got), got[len(got)-8:])
 	}
 }
+
+// Valid checks eight bytes at a time, so the result must not depend on where a byte is.
+func TestEveryByteIsCheckedAtEveryPosition(t *testing.T) {
+	for _, padding := range []string{" ", "~"} {
+		for at := range 20 {
+			for b := range 256 {
+				text := []byte(strings.Repeat(padding, 20))
+				text[at] = byte(b)
+
+				if got, want := Valid(text), b >= 0x20 && b <= 0x7E; got != want {
+					t.Fatalf("%q: got valid %v, want %v", text, got, want)
+				}
+			}
+		}
+	}
+}
