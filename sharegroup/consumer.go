@@ -39,6 +39,8 @@ type Options struct {
 	// Batch gives the consumer a run of records per turn instead of one. See
 	// Group.BeginFetch.
 	Batch bool
+	// Runs lets the consumer get adjacent records while many wait; see runs.go.
+	Runs bool
 	// Unthrottled exempts a consumer that cannot fail a delivery from the throttle, which limits the batches of records
 	// that have failed often; see throttle.go.
 	Unthrottled bool
@@ -55,6 +57,7 @@ type consumer struct {
 	pull      bool
 	stopped   bool
 	batch     bool
+	runs      bool
 	priority  int
 	timeout   int64
 	throttle  throttleState
@@ -97,6 +100,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		demoted:   opt.Demoted && g.policy.SingleActive,
 		joined:    1<<63 | g.joins,
 		batch:     opt.Batch,
+		runs:      opt.Runs && !opt.Pull,
 		throttle:  throttleState{connection: opt.Connection, exempt: opt.Unthrottled, fetchLimit: unlimited},
 	}
 
@@ -106,6 +110,9 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	g.joins++
 	if !c.pull {
 		g.consumers++
+	}
+	if c.runs {
+		g.takeRuns++
 	}
 
 	g.exclusive = g.exclusive || c.exclusive
@@ -207,6 +214,9 @@ func (g *Group) deactivate(c *consumer) {
 	c.refill.awaited = false
 	if !c.pull {
 		g.consumers--
+	}
+	if c.runs {
+		g.takeRuns--
 	}
 	if c.exclusive {
 		g.exclusive = false

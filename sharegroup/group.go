@@ -16,7 +16,9 @@ type Group struct {
 
 	byID      map[ConsumerID]*consumer
 	lastID    ConsumerID
-	consumers int    // the number of consumers that are neither stopped nor pulling
+	consumers int // the number of consumers that are neither stopped nor pulling
+	takeRuns  int // how many of them have Options.Runs
+	round     round
 	exclusive bool   // one of the consumers is exclusive
 	joins     uint64 // the number of joins so far, which orders the consumers
 	// rings holds one round-robin ring of consumers with credit per consumer priority,

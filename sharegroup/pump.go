@@ -7,7 +7,7 @@ type Assignment struct {
 }
 
 // quantum is how many records one window may deliver before the next window has its turn. Within a window's turn,
-// consumers alternate record by record.
+// consumers alternate record by record, or run by run; see runs.go.
 const quantum = 64
 
 // Pump assigns up to budget records to the consumers with credit, one record per turn, and subtracts them from that
@@ -36,6 +36,10 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	if g.throttle.stopped && budget > 0 {
 		g.resumePaused()
 		g.passSuspects(func() { g.assign(now, budget) })
+	}
+
+	if len(g.ready) == 0 {
+		g.round = round{} // later records are spread one by one again
 	}
 
 	g.noteCaughtUp()
@@ -115,18 +119,19 @@ func (g *Group) credit(most int64) (n int64) {
 	return n
 }
 
-// serve gives the next consumer one record, or all it can take if it is the only one
+// serve gives the next consumer the records of its turn, or all it can take if it is the only one
 // or wants batches. It pauses a consumer whose throttle is full.
 func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 	// The first ring has the consumers with the highest priority among those that have credit.
 	c := g.rings[0]
-	n := 1
-	if c.next == c || c.batch {
-		n = min(most, c.credit)
+	n := min(most, c.credit)
+	if c.next != c && !c.batch {
+		n = min(n, g.turn(w))
 	}
 
 	given, paused = g.giveThrottled(w, c, n, now)
 	c.credit -= given
+	turnIsOver := g.round.took(given, !paused && c.credit > 0)
 	switch {
 	case paused:
 		g.pause(c)
@@ -134,7 +139,7 @@ func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 		g.updateRing(c)
 		g.awaitRefill(c, now)
 		g.room.ranOut(c)
-	case given > 0:
+	case given > 0 && turnIsOver:
 		g.rings[0] = c.next
 	}
 	return given, paused

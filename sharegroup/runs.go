@@ -1,0 +1,47 @@
+package sharegroup
+
+// Adjacent records are read, acknowledged and logged as one range, which costs much less than one range for each. While
+// many records wait, consumers with Options.Runs therefore take their turns in rounds: in a round, each consumer gets the
+// same number of adjacent records, as far as its credit allows. Their shares are thus the same as with one record per
+// turn. A consumer without the option would get a smaller share, so a group that has one makes no rounds.
+
+// minRun is the least number of waiting records for each consumer at which a round begins.
+const minRun = 8
+
+// round is the state of a round of runs. The zero value means that there is none.
+type round struct {
+	run   int // records for each consumer
+	turns int // that have not begun
+	left  int // records of the current turn
+}
+
+// turn returns how many records of w the next consumer may get before another has its turn.
+func (g *Group) turn(w *Window) int {
+	r := &g.round
+	if r.left == 0 && r.turns == 0 {
+		if g.takeRuns < g.consumers || g.consumers == 0 {
+			return 1
+		}
+		share := w.inFlight.unread() / int64(g.consumers)
+		if share < minRun {
+			return 1
+		}
+		*r = round{run: int(min(share, quantum)), turns: g.consumers}
+	}
+
+	if r.left == 0 {
+		r.turns--
+		r.left = r.run
+	}
+	return r.left
+}
+
+// took notes that the current consumer has got n records, and reports whether its turn is over. canGoOn says whether it
+// could take more.
+func (r *round) took(n int, canGoOn bool) (isOver bool) {
+	r.left = max(r.left-n, 0)
+	if !canGoOn {
+		r.left = 0
+	}
+	return r.left == 0
+}
