@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/background"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
-	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 // seedCheckInterval is how often a node checks which cluster its seeds belong to. Reachable members are skipped.
@@ -41,6 +41,9 @@ func (mgr *Manager) checkSeeds() {
 // watchSeed checks one seed until the Manager closes. A seed that does not answer is dialed more often, because a node
 // that starts there with an empty data directory must learn of this cluster within onlySeedGuardTime.
 func (mgr *Manager) watchSeed(seed string) {
+	tick := beat.NewTicker(heartbeatInterval)
+	defer tick.Stop()
+
 	for {
 		var separate error
 		isMember := slices.ContainsFunc(mgr.Members(), func(m Member) bool { return m.Address == seed && m.Reachable })
@@ -54,7 +57,13 @@ func (mgr *Manager) watchSeed(seed string) {
 		}
 		mgr.cfg.Tasks.Reporter(mgr.ctx, background.Object{Type: "seed", Name: seed}).Report(seedTask, separate)
 
-		if !wakeup.Sleep(mgr.ctx, pause) {
+		next := tick.C // the usual case shares a wakeup with other timers
+		if !isMember {
+			next = time.After(pause)
+		}
+		select {
+		case <-next:
+		case <-mgr.ctx.Done():
 			return
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 	"github.com/trivium-mq/trivium/storage/vfs"
-	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
 const (
@@ -26,12 +26,21 @@ func (b *binder) followIndexFiles(ctx context.Context, indexFiles func() int) {
 		return
 	}
 
-	for running := true; running; running = wakeup.Sleep(ctx, indexFilesInterval) {
+	tick := beat.NewTicker(indexFilesInterval)
+	defer tick.Stop()
+
+	for {
 		files := indexFiles()
 		admitted, kept := limitsBesideIndex(b.config.Connections.Max, processLimit, files)
 		b.node.SetLimit(kept)
 		b.clients.SetLimit(clientBudget(admitted))
 		b.roster.Trim(clientBudget(kept), fmt.Sprintf("the index of sessions and retained messages needs %d open files", files))
+
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

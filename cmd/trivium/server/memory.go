@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
 // limitMemory sets the Go runtime's memory limit and returns it in bytes, or 0 if there is
@@ -111,7 +113,7 @@ const (
 // a burst of allocation, such as a reconnect storm. The runtime would keep it for minutes.
 // It runs until ctx is done.
 func trimWhenIdle(ctx context.Context) {
-	tick := time.NewTicker(trimCheck)
+	tick := beat.NewTicker(trimCheck)
 	defer tick.Stop()
 
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
