@@ -46,6 +46,8 @@ type PublishOptions struct {
 	// record waits for that publish, at most a few milliseconds, so that both share a disk
 	// sync.
 	More bool
+	// Burst is that of the publish, or nil. The publisher's Completion may then be flushed only when the burst ends.
+	Burst *Burst
 	// Keys are additional routing keys. A target that several keys match gets the message once.
 	Keys []string
 	// ExplicitKey says that the publisher chose the record's key, which is otherwise the routing key.

@@ -255,12 +255,12 @@ func (g *group) queueCopy(a *Append, done kernel.Completion, token uint64) error
 		return kernel.NewError(kernel.CodeTooLarge, "the message is larger than the %s that can be sent to another node",
 			humanize.IBytes(maxAppendBytes))
 	}
-	return g.enqueue(e)
+	return g.enqueue(e, a.Burst)
 }
 
 // enqueue adds an entry to the queue, or to those of the groups to which its targets have moved. Errors:
-// errClosed, kernel.ErrBusy, errSequenceBroken.
-func (g *group) enqueue(e *entry) error {
+// errClosed, kernel.ErrBusy, errSequenceBroken. burst may be nil.
+func (g *group) enqueue(e *entry, burst *kernel.Burst) error {
 	g.mu.Lock()
 	if parts := g.moved(e.targets); parts != nil { // checked under mu, so that collect misses no entry
 		g.mu.Unlock()
@@ -279,25 +279,32 @@ func (g *group) enqueue(e *entry) error {
 	}
 
 	q.entries = append(q.entries, e)
-	g.wakeSender(e.size, e.queued)
+	g.wakeSender(e.size, e.queued, burst)
 	return nil
 }
 
-// wakeSender accounts for entries that were added to the queue, and starts or wakes the send goroutine. The caller
-// holds mu.
-func (g *group) wakeSender(bytes int, now time.Time) {
+// BurstEnded implements kernel.Deferrer.
+func (g *group) BurstEnded(*kernel.Burst) { wakeup.Signal(g.queue.wake) }
+
+// wakeSender accounts for entries that were added to the queue, and starts or wakes the send goroutine. The entries of a
+// burst, which may be nil, wake it only at its end, so that they reach the leader in one batch. The caller holds mu.
+func (g *group) wakeSender(bytes int, now time.Time, burst *kernel.Burst) {
 	q := &g.queue
 	if q.bytes == 0 {
 		q.progress = now
 	}
 	q.bytes += bytes
-	if q.sending {
+
+	switch {
+	case !q.sending:
+		q.sending = true
+		g.direct.Store(nil)
+		go g.send()
+	case burst != nil:
+		burst.DeferOnce(g)
+	default:
 		wakeup.Signal(q.wake)
-		return
 	}
-	q.sending = true
-	g.direct.Store(nil)
-	go g.send()
 }
 
 // send passes the queue to each leader in turn. It returns when the queue is empty and no stream

@@ -70,6 +70,7 @@ type appendServer struct {
 	slots   map[uint32]*Targets
 	decoded decodedAppend
 	number  uint64 // of the next append
+	burst   kernel.Burst
 
 	mu       sync.Mutex
 	pending  int // appends that may have been applied and have no outcome
@@ -140,7 +141,7 @@ func (a *appendServer) close() {
 	a.sender.Close()
 }
 
-// Send applies a batch. It returns an error if the stream takes no further appends.
+// Send applies a batch, as one burst. It returns an error if the stream takes no further appends.
 func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 	a.sender.Forget(batch.Floor)
 	err := a.server.group.Wait(a.ctx.Done())
@@ -148,6 +149,8 @@ func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 	if stopped || a.server.client.ended(batch.Process) {
 		a.stop()
 	}
+
+	burst := a.burst.For(len(batch.Appends) > 1)
 	for _, msg := range batch.Appends {
 		if a.ctx.Err() != nil {
 			break
@@ -163,6 +166,7 @@ func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 
 		next, err := a.decoded.decode(msg, a.slots[msg.Slot])
 		if err == nil {
+			next.Burst = burst
 			err = a.apply(next)
 		}
 		if err != nil {
@@ -172,6 +176,7 @@ func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 		a.number++
 	}
 
+	a.endBurst(burst)
 	return a.ctx.Err()
 }
 
@@ -193,9 +198,18 @@ func (a *appendServer) apply(next *Append) error {
 		case time.Since(refused) >= pressureWait:
 			return err
 		}
+		a.endBurst(next.Burst)
 		retry.wait(a.ctx, nil, nil)
 	}
 	return rpc.ErrNotLeader
+}
+
+// endBurst starts the commit of a burst, which may be nil, and reports the outcomes that needed no commit.
+func (a *appendServer) endBurst(burst *kernel.Burst) {
+	if burst != nil {
+		burst.End()
+		a.sender.Flush()
+	}
 }
 
 // Recv waits for outcomes. It returns rpc.ErrNotLeader once the stream takes no further appends, and

@@ -105,6 +105,9 @@ type Append struct {
 	Names []kernel.InboxName
 	// More is kernel.PublishOptions.More.
 	More bool
+	// Burst, if not nil, lets the group defer the start of its commit. If the outcome is reported within the call, the group
+	// may leave out the Flush, so the caller must flush done when the burst ends. It is not sent to other nodes.
+	Burst *kernel.Burst
 	// Unconfirmed says that no client gets a confirm of the append, and that its publisher has no earlier one in flight.
 	// The leader may then report success before the message is durable, or without storing it. The flag is honored only
 	// when the local leader is called directly, because the next leader could not tell whether to repeat such an append.

@@ -204,7 +204,7 @@ func (e *entry) copyFor(targets *Targets, puts []*datagrouppb.AppendPut, done ke
 
 // enqueueAll enqueues the result of divide. An error means that nothing was stored.
 func (c *Client) enqueueAll(list []routed) error {
-	if err := c.group(list[0].location).enqueue(list[0].entry); err != nil {
+	if err := c.group(list[0].location).enqueue(list[0].entry, nil); err != nil {
 		return err
 	}
 	c.enqueueOrFail(list[1:])
@@ -214,7 +214,7 @@ func (c *Client) enqueueAll(list []routed) error {
 // enqueueOrFail enqueues parts of a dividedAppend. A refusal is the outcome of its part.
 func (c *Client) enqueueOrFail(list []routed) {
 	for _, r := range list {
-		if err := c.group(r.location).enqueue(r.entry); err != nil {
+		if err := c.group(r.location).enqueue(r.entry, nil); err != nil {
 			r.done.Completed(r.token, kernel.Result{Offset: -1, Err: err})
 			r.done.Flush()
 		}
@@ -277,7 +277,7 @@ func (g *group) insert(list []*entry) {
 	for _, e := range list {
 		size += e.size
 	}
-	g.wakeSender(size, time.Now())
+	g.wakeSender(size, time.Now(), nil)
 }
 
 // collect takes the entries that other groups have queued for this one before a split. It returns false

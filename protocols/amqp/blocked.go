@@ -179,7 +179,7 @@ func (h *heldPublish) Try() (pause time.Duration, err error) {
 	if h.reply != nil {
 		p.ReplyTo = h.reply
 	}
-	err = ch.publish(h.pub, h.confirms, &h.method, &p, h.body)
+	err = ch.publish(h.pub, h.confirms, &h.method, &p, h.body, nil)
 	c.rec.Trim()
 	if err == access.ErrUnanswered {
 		return flow.UnansweredPause, nil

@@ -119,6 +119,7 @@ func (g *Gate) hadRoomFor(size int) bool {
 // hold queues p, and waits until at most keep bytes are held. If the budget is exhausted, it waits until nothing is
 // held.
 func (g *Gate) hold(p Publish, free func(), keep int) error {
+	g.Input.Burst.End() // a held publish is no part of it, and may wait
 	size := p.Size() + HeldOverhead
 	if len(g.held) == 0 {
 		keep = max(keep, size)

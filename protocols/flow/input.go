@@ -31,6 +31,9 @@ type Input struct {
 	Now int64
 	// Reservation is the memory of the messages that are being received. It is nil before the login.
 	Reservation *account.Reservation
+	// Burst holds the publishes of the last read. Read, Park and Gate.Hold end it. The adapter ends it before any other
+	// wait, which it does most simply before each frame that is no publish.
+	Burst kernel.Burst
 
 	nc          net.Conn
 	onInterrupt func() error
@@ -89,6 +92,7 @@ func (in *Input) Read(b []byte) (int, error) {
 		return in.readArrived(b)
 	}
 
+	in.Burst.End()
 	for {
 		if err := in.handleInterrupt(); err != nil {
 			return 0, err
@@ -171,6 +175,7 @@ func (in *Input) unpark() {
 // Park stops reading until an interrupt has been handled, ready has a value or limit has passed.
 // TCP slows the client meanwhile, and the idle timeout is suspended. It returns net.ErrClosed after Close.
 func (in *Input) Park(ready <-chan struct{}, limit time.Duration) error {
+	in.Burst.End()
 	select {
 	case <-ready:
 	case <-in.wake:

@@ -48,13 +48,15 @@ type fakeNode struct {
 }
 
 type published struct {
-	by    *fakeClient
-	done  kernel.Completion
-	topic string
-	rec   kernel.Record
-	token uint64
-	kept  bool // retained
-	id    kernel.DedupID
+	burst   *kernel.Burst
+	message *kernel.TransientMessage // valid only during onPublish
+	by      *fakeClient
+	done    kernel.Completion
+	topic   string
+	rec     kernel.Record
+	token   uint64
+	kept    bool // retained
+	id      kernel.DedupID
 
 	sporadic bool
 }
@@ -197,6 +199,8 @@ func (p *fakePublisher) publish(name string, r *kernel.Record, opt publish.Optio
 	}
 	pub := published{by: p.client, done: p.done, topic: name, rec: c, token: token, kept: opt.Retain, id: opt.ID}
 	pub.sporadic = opt.Sporadic
+	pub.burst = opt.Burst
+	pub.message = &kernel.TransientMessage{Name: name, Record: r, Frame: opt.Frame, Burst: opt.Burst}
 	n := p.client.node
 	n.mu.Lock()
 	n.published = append(n.published, pub)

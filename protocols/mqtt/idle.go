@@ -244,17 +244,15 @@ func (a *ackQueue) shrink() {
 		a.ring = nil
 		a.digests = nil
 	}
-	if len(a.releasing) == 0 {
-		a.releasing = nil
-	}
+	a.qos2.shrink()
 }
 
 // stopWriter releases the output buffers and reports true if the writer may return. It reports false if the writer was
-// given work meanwhile. sender.unlock starts the next writer.
+// given work meanwhile, or will be when a burst ends. sender.unlock starts the next writer.
 func (s *sender) stopWriter() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.idle || s.memory.poll {
+	if !s.idle || s.memory.poll || s.hasOutput() {
 		return false
 	}
 	s.wake = nil
@@ -268,7 +266,7 @@ func (s *sender) stopWriter() bool {
 func (s *sender) shrink() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.wake == nil && len(s.buf) == 0 && len(s.settles) == 0 {
+	if s.wake == nil && !s.hasOutput() {
 		s.shrinkLocked()
 	}
 }

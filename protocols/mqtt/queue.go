@@ -1,6 +1,9 @@
 package mqtt
 
-import "slices"
+import (
+	"bytes"
+	"slices"
+)
 
 // maxPassed limits how many waiting QoS 0 deliveries a later QoS 0 delivery may overtake.
 const maxPassed = 32
@@ -21,6 +24,28 @@ type queued struct {
 type queue struct {
 	items []queued // from head on
 	head  int
+	block []byte // its spare capacity is for the next frames; see store
+}
+
+// A queue with at least longQueue deliveries keeps their frames in blocks of blockBytes, if several fit.
+const (
+	longQueue  = 64
+	blockBytes = 8 << 10
+)
+
+// store returns a copy of the frame of a delivery that is about to be queued. Deliveries leave in the order of their
+// arrival, so the frames in a block are freed at about the same time.
+func (q *queue) store(frame []byte) []byte {
+	if q.len() < longQueue || len(frame) > blockBytes/8 {
+		return bytes.Clone(frame)
+	}
+
+	if len(frame) > cap(q.block)-len(q.block) {
+		q.block = make([]byte, 0, blockBytes)
+	}
+	start := len(q.block)
+	q.block = append(q.block, frame...)
+	return q.block[start:len(q.block):len(q.block)]
 }
 
 func (q *queue) len() int { return len(q.items) - q.head }
@@ -37,7 +62,9 @@ func (q *queue) first() *queued {
 func (q *queue) remove(i int) queued {
 	front := q.items[q.head : q.head+i+1]
 	p := front[i]
-	copy(front[1:], front)
+	if i > 0 {
+		copy(front[1:], front)
+	}
 	front[0] = queued{}
 	q.head++
 	if q.len() == 0 || (q.head >= 64 && q.head >= q.len()) {
@@ -65,12 +92,17 @@ func (w *window) enqueue(p queued) {
 	w.arrivals++
 	p.arrival = w.arrivals
 	p.paused = w.pauses > 0
-	q := &w.queued
-	if p.qos == 0 {
-		q = &w.queuedQoS0
-	}
+	q := w.queueOf(p.qos)
 	q.items = append(q.items, p)
 	w.countQueued(&p, +1)
+}
+
+// queueOf returns the queue for the deliveries with a QoS.
+func (w *window) queueOf(qos byte) *queue {
+	if qos == 0 {
+		return &w.queuedQoS0
+	}
+	return &w.queued
 }
 
 // countQueued adds a delivery to the totals of the queues, or subtracts it.

@@ -96,6 +96,7 @@ func (c *conn) report(f *wire.Frame, err error) error {
 		return err // the connection has ended for a reason that does not concern f
 	}
 
+	c.In.Burst.End()
 	c.recordRefusal(f, err)
 	if c.CloseIfUnanswered(err) {
 		return reportedError{err}

@@ -82,6 +82,7 @@ func (tx *transaction) charge(f *wire.Frame) error {
 // addToTransaction passes a copy of f to add, with the transaction that f names. As in RabbitMQ, the receipt of f waits
 // for the commit.
 func (c *conn) addToTransaction(f *wire.Frame, add func(*transaction, *wire.Frame) error) error {
+	c.In.Burst.End()
 	tx, err := c.findTransaction(f)
 	if err != nil {
 		return err
@@ -200,7 +201,7 @@ func (tx *transaction) advance() (time.Duration, error) {
 	}
 
 	for ; len(tx.messages) > 0; tx.messages = tx.messages[1:] {
-		if pause, err := tx.messages[0].publish(); pause > 0 || err != nil {
+		if pause, err := tx.messages[0].publish(nil); pause > 0 || err != nil {
 			return pause, err
 		}
 	}

@@ -102,6 +102,7 @@ func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagro
 func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
 	a = startTTL(a)
 	if len(a.Puts) > 0 {
+		a.Burst.End() // the checks may wait for the key-value store
 		l.putting.Lock()
 		defer l.putting.Unlock()
 
@@ -231,7 +232,7 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 
 // writeByKind calls the store's method for the kind of append.
 func (l *Leader) writeByKind(a *datagroup.Append, r *resolved, done kernel.Completion, token uint64) error {
-	opt := store.RecordOptions{Key: a.Key, Puts: a.Puts, More: a.More}
+	opt := store.RecordOptions{Key: a.Key, Puts: a.Puts, More: a.More, Burst: a.Burst}
 	switch {
 	case l.ctx.Err() != nil:
 		return rpc.ErrNotLeader
@@ -278,6 +279,7 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	}
 
 	d := &delayedAppend{Append: *a, done: done, token: token, size: delayedOverhead}
+	d.Burst = nil // another goroutine stores it
 	clone := func(b []byte) []byte {
 		d.size += int64(len(b))
 		return bytes.Clone(b)

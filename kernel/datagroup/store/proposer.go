@@ -559,7 +559,8 @@ type publication struct {
 	command []byte                // encoded KV writes, or nil
 	done    kernel.Completion
 	token   uint64
-	more    bool // see RecordOptions.More
+	more    bool          // see RecordOptions.More
+	burst   *kernel.Burst // see RecordOptions.Burst
 	// freesSpace exempts the publication from disk alarms; see Replica.deletesKey.
 	freesSpace bool
 }
@@ -653,8 +654,23 @@ func (p *proposer) append(pub *publication, most int) error {
 	}
 
 	e.urgent = urgent
+	if pub.burst != nil && urgent && len(p.full) == 0 { // a full entry has nothing to wait for
+		p.mu.Unlock()
+		pub.burst.DeferOnce(p)
+		return nil
+	}
 	p.unlockAndSchedule(e)
 	return nil
+}
+
+// BurstEnded implements kernel.Deferrer.
+func (p *proposer) BurstEnded(*kernel.Burst) {
+	p.mu.Lock()
+	due := p.due()
+	p.mu.Unlock()
+	if due {
+		p.SendDue()
+	}
 }
 
 // addRecord adds a record to an entry. An idempotent record gets its own batch so that it can be dropped alone. The

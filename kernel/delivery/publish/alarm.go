@@ -9,7 +9,7 @@ import (
 // admitToTopic is Service.admit for a publish to an MQTT topic. A disk alarm does not block the deletion of a retained
 // message, because retained messages may be what fills the disk. Such a publish gets pub.usesReserve.
 func (p *Publisher) admitToTopic(pub *publication, r *kernel.Record) error {
-	err := p.s.admit(p.stop)
+	err := p.admit(pub)
 	if err == nil || !pub.deletesRetained(r) {
 		return err
 	}

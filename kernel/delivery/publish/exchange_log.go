@@ -170,6 +170,7 @@ func (p *Publisher) logReturned(pub *publication, route *resolvedRoute, r *kerne
 	}
 
 	p.sent--
+	pub.Burst.End()
 	select {
 	case err := <-outcome:
 		return err

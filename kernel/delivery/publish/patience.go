@@ -26,6 +26,7 @@ func (p *Publisher) awaitRoomBriefly(opt *appendOptions, g datagroup.Group) erro
 		return nil
 	}
 
+	opt.burst.End()
 	ctx, cancel := context.WithTimeout(context.Background(), p.patience)
 	defer cancel()
 	if err := g.Wait(ctx.Done()); err != nil || ctx.Err() == nil {

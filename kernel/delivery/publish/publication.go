@@ -18,6 +18,8 @@ type publication struct {
 // caller must call end.
 func (p *Publisher) begin(pub *publication, opt *Options) {
 	pub.Options = *opt
+	pub.Burst = p.burstOf(opt)
+	pub.append.burst = pub.Burst
 	pub.append.waiter = opt.Waiter
 	pub.append.failFast = p.failFast || opt.Unconfirmed
 	pub.append.unconfirmed = opt.Unconfirmed && p.Settled()

@@ -33,7 +33,6 @@ func (p *Publisher) send(
 	}
 
 	p.lastUsedReserve = pub.usesReserve
-	p.counters.Received(1, len(r.Value))
 	if len(route.skipped) > 0 {
 		p.s.reportSkips(p.tenant.Name(), p.client.Identity().User, route, pub.Retain)
 	}
@@ -47,22 +46,26 @@ func (p *Publisher) send(
 			receipt = j
 		}
 		if !pub.retry {
-			p.message = kernel.TransientMessage{Name: route.name, Record: r, Origin: p.origin}
+			p.message = kernel.TransientMessage{Name: route.name, Record: r, Origin: p.origin, Frame: pub.Frame, Burst: pub.Burst}
 			p.feeder.Feed(p.tenant.Name(), route.live, &p.message, receipt)
 			p.message = kernel.TransientMessage{}
 		}
 		for _, name := range route.replies {
+			pub.Burst.End()
 			p.s.cfg.Replies.Send(p.tenant.Name(), name, r, receipt, p.stop)
 		}
 	}
 	p.observe(route, r)
+	p.countReceived(pub.Burst, len(r.Value))
 
 	// Without a joint and without an append, nothing else would report the outcome.
 	if j != nil {
 		j.Release()
 	} else if appends == 0 {
 		done.Completed(token, kernel.Result{Offset: -1})
-		done.Flush()
+		if pub.Burst == nil {
+			done.Flush()
+		}
 	}
 	if pub.QoS2 == nil {
 		p.sent++
@@ -94,6 +97,10 @@ func (p *Publisher) store(
 	done kernel.Completion,
 	token uint64,
 ) (*joint, error) {
+	if len(p.appends) == 0 && !pub.Retain && !awaitsNodes {
+		return nil, nil
+	}
+
 	if st := p.s.cfg.Quotas.Storage(p.tenant.Name()); st != nil {
 		if err := p.admitRecord(pub, st, r); err != nil {
 			return nil, err
@@ -135,10 +142,10 @@ func (p *Publisher) store(
 // session has prepared.
 func (p *Publisher) qos2Key(pub *publication, a *Append) (key kernel.IdempotencyKey, skip bool, err error) {
 	inbox := a.names != nil && !a.forLog
-	key, skip, err = pub.QoS2.Key(a.location, inbox)
+	key, skip, err = pub.QoS2.Key(a.location, inbox, pub.Burst)
 	for _, loc := range p.s.cfg.Groups.MovedTo(a.location, a.set) {
 		if err == nil {
-			_, _, err = pub.QoS2.Key(loc, inbox)
+			_, _, err = pub.QoS2.Key(loc, inbox, pub.Burst)
 		}
 	}
 	return key, skip, err
@@ -229,6 +236,7 @@ func (p *Publisher) prepare(pub *publication, r *kernel.Record, hasInboxes bool)
 		if i == 0 && direct {
 			continue
 		}
+		pub.Burst.End()
 		if err := p.checkCapacity(p.s.ctx, a.target, r, p.atomic && !direct); err != nil {
 			return err
 		}

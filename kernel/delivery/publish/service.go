@@ -128,6 +128,14 @@ func (s *Service) admit(stop <-chan struct{}) error {
 	}
 
 	s.cfg.Transient.AwaitFilters(stop)
+	return s.checkAlarms()
+}
+
+// mayRoute reports whether admit would not wait.
+func (s *Service) mayRoute() bool { return s.cfg.Controller.HasLease() && s.cfg.Transient.HasFilters() }
+
+// checkAlarms returns the error of an alarm that blocks publishes, or nil.
+func (s *Service) checkAlarms() error {
 	if !s.cfg.Alarms.Load().Any() {
 		return nil
 	}

@@ -33,7 +33,7 @@ func (p *Publisher) admitRecord(pub *publication, st *quota.Storage, r *kernel.R
 	if deletesRetained || mayBeStored {
 		class = max(class, quota.Essential)
 	}
-	return st.Admit(copies*storedSize(r), class, p.stop)
+	return st.AdmitInBurst(copies*storedSize(r), class, pub.Burst, p.stop)
 }
 
 // Admit applies the storage quota to appends of the route, and reports whether they may be stored. If not, the message

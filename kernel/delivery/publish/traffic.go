@@ -13,8 +13,8 @@ type exchangeKey struct{ tenant, exchange string }
 // exchangeCounters counts the publishes to one exchange. Cached routes point at it.
 type exchangeCounters struct{ in, out atomic.Uint64 }
 
-func (c *exchangeCounters) count(matched int) {
-	c.in.Add(1)
+func (c *exchangeCounters) add(published, matched int) {
+	c.in.Add(uint64(published))
 	c.out.Add(uint64(matched))
 }
 

@@ -137,6 +137,11 @@ func (st *Storage) TryAdmit(n int, c Class) bool {
 // Admit returns an error for which IsFull is true if the tenant may not store n more bytes. If this node has used up
 // its allowance, Admit waits for the next poll. It admits the bytes anyway after pollWait, or when stop is closed.
 func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
+	return st.AdmitInBurst(n, c, nil, stop)
+}
+
+// AdmitInBurst is Admit for a publish of a burst, which it ends before it waits. burst may be nil.
+func (st *Storage) AdmitInBurst(n int, c Class, burst *kernel.Burst, stop <-chan struct{}) error {
 	var giveUp <-chan time.Time
 	for waiting := true; ; {
 		polled := *st.poller.polled.Load()
@@ -149,6 +154,7 @@ func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
 			return nil
 		}
 
+		burst.End()
 		if giveUp == nil {
 			giveUp = time.After(pollWait)
 		}

@@ -83,6 +83,12 @@ func (s *Service) AwaitFilters(stop <-chan struct{}) {
 	}
 }
 
+// HasFilters reports whether AwaitFilters would return at once.
+func (s *Service) HasFilters() bool {
+	wanted := s.wanted.Load()
+	return s.ready.Load() >= wanted
+}
+
 // fetchFilters waits, for at most syncTimeout, until the links have received the filters of the other nodes. It then
 // raises s.ready to wanted, which ends the waits in AwaitFilters.
 func (s *Service) fetchFilters(wanted uint64) {

@@ -165,13 +165,14 @@ func (l *link) tail() *batch {
 // send queues a message. If the link is full, a reliable message waits until stop is closed;
 // any other is discarded. The receipt, which may be nil, is held until the message has been
 // delivered or the stream breaks. send returns the number of the message's batch, or 0 if it has none.
-func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan struct{}) uint64 {
+func (l *link) send(m *transientpb.Message, n note, receipt Receipt, burst *kernel.Burst, stop <-chan struct{}) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	for waiting := n.reliable; waiting && l.up && l.bytes >= linkBytes; {
 		space := l.space.Wait()
 		l.mu.Unlock()
+		burst.End()
 		select {
 		case <-space:
 		case <-stop:

@@ -183,8 +183,11 @@ func (s *Service) receive(src *source, feeder *Feeder, b *transientpb.Batch) {
 	}
 }
 
-// deliverBatch passes a batch to this node's subscribers.
+// deliverBatch passes a batch to this node's subscribers, as one burst.
 func (s *Service) deliverBatch(feeder *Feeder, b *transientpb.Batch) {
+	burst := new(kernel.Burst).For(len(b.Messages) > 1)
+	defer burst.End()
+
 	for _, id := range b.Lost {
 		for _, sub := range s.subscribers(id) {
 			if sub.entry.QoS > 0 {
@@ -201,7 +204,7 @@ func (s *Service) deliverBatch(feeder *Feeder, b *transientpb.Batch) {
 
 		r := encoded.Kernel()
 		// Origin stays zero, because the publisher's connection is on another node.
-		msg := kernel.TransientMessage{Name: string(m.Name), Record: &r}
+		msg := kernel.TransientMessage{Name: string(m.Name), Record: &r, Burst: burst}
 		for _, id := range m.Filters {
 			plain := id&plainBit != 0
 			if plain && slices.Contains(m.Filters, id&^plainBit) {

@@ -32,19 +32,15 @@ func (o *Overlap) Add() { o.subscriptions.Add(1) }
 // Possible reports whether the client has had several subscriptions. o may be nil.
 func (o *Overlap) Possible() bool { return o != nil && o.subscriptions.Load() > 1 }
 
-// Offer hands the subscriber a message and reports whether it was taken.
+// Offer hands the subscriber a message and reports whether it was taken. The caller counts a message that was.
 func (f *Feed) Offer(m *kernel.TransientMessage, handle uint64) bool {
-	if f.Overflowed() || !f.To.Offer(m, handle) {
-		return false
-	}
-	f.Count(m)
-	return true
+	return !f.Overflowed() && f.To.Offer(m, handle)
 }
 
-// Count counts a message that the subscriber has taken.
-func (f *Feed) Count(m *kernel.TransientMessage) {
-	f.Out.Add(1)
-	f.OutBytes.Add(uint64(len(m.Record.Value)))
+// Count counts messages that the subscriber has taken, and the bytes of their payloads.
+func (f *Feed) Count(messages, bytes int) {
+	f.Out.Add(uint64(messages))
+	f.OutBytes.Add(uint64(bytes))
 }
 
 // Drop counts a message that was not taken. If the message had to be delivered at

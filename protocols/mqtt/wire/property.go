@@ -122,6 +122,9 @@ type Properties struct {
 	err       *Error
 }
 
+// IsEmpty reports whether no property is left.
+func (p *Properties) IsEmpty() bool { return len(p.rest) == 0 }
+
 // Next advances to the next property. It returns false at the end or on an error; see Err.
 func (p *Properties) Next() bool {
 	if len(p.rest) == 0 || p.err != nil {

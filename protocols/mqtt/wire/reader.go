@@ -24,6 +24,7 @@ type Reader struct {
 	r, w       int
 	limit      int
 	need       int // size of the packet that begins at r, once its header is there
+	taken      int // size of the packet that Take has last returned
 	smallReads int
 
 	// Setting names the limit in the error for a packet that exceeds it.
@@ -89,9 +90,14 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 		return 0, nil, false, nil
 	}
 	r.r += total
+	r.taken = total
 	r.need = 0
 	return b[0], b[1+n : total : total], true, nil
 }
+
+// Taken returns the whole packet that Take has just returned. It aliases the buffer too. No other method may be called
+// between the two.
+func (r *Reader) Taken() []byte { return r.buf[r.r-r.taken : r.r : r.r] }
 
 // First returns the first byte of the next packet, if it has arrived.
 func (r *Reader) First() (first byte, ok bool) {

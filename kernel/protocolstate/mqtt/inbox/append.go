@@ -120,7 +120,7 @@ func (ib *Inboxes) Append(a *datagroup.Append, targets *store.TargetSet, done ke
 		key.ID = kernel.NewDedupID(append(key.ID[:len(key.ID):len(key.ID)], p.names...))
 	}
 
-	return replica.AppendRecord(targets, r, store.RecordOptions{Key: key, Puts: a.Puts, More: a.More}, done, token)
+	return replica.AppendRecord(targets, r, store.RecordOptions{Key: key, Puts: a.Puts, More: a.More, Burst: a.Burst}, done, token)
 }
 
 // start returns a record whose only header holds the names.
@@ -151,6 +151,8 @@ func skip(replica *store.Replica, a *datagroup.Append, unmatched bool, done kern
 	if len(a.Puts) == 0 && a.Key.Session == "" {
 		if done != nil {
 			done.Completed(token, kernel.Result{Offset: -1, Unmatched: unmatched})
+		}
+		if done != nil && a.Burst == nil {
 			done.Flush()
 		}
 		return nil
@@ -160,7 +162,7 @@ func skip(replica *store.Replica, a *datagroup.Append, unmatched bool, done kern
 	}
 	key := a.Key
 	key.ID = kernel.DedupID{}
-	return replica.AppendRecord(nil, nil, store.RecordOptions{Key: key, Puts: a.Puts, More: a.More}, done, token)
+	return replica.AppendRecord(nil, nil, store.RecordOptions{Key: key, Puts: a.Puts, More: a.More, Burst: a.Burst}, done, token)
 }
 
 // chunkBytes is the size from which appendBatch starts another batch.

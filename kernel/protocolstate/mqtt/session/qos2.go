@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/packetid"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
@@ -45,7 +46,7 @@ type qos2 struct {
 	mu      sync.Mutex
 	groups  []kernel.Location            // the data groups that are fenced with the attachment's epoch
 	copies  map[kernel.Location][]uint32 // see store.Replica.SessionCopies
-	inbound map[uint16]*inboundID        // the client's packet IDs that are in use
+	inbound packetid.Table[inboundID]    // the client's packet IDs that are in use
 
 	// One goroutine at a time sends updates to the data groups, in rounds; see sendUpdates.
 	rounds uint64           // the number of rounds so far
@@ -95,7 +96,7 @@ type packetIDUpdate struct {
 func (s *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
 	q := &s.qos2
 	find := func(id uint32) *inboundID {
-		return cmp.Or(q.inbound[uint16(id)], &inboundID{session: s, packetID: uint16(id), isResend: true, matched: 1})
+		return cmp.Or(q.inbound.Get(uint16(id)), &inboundID{session: s, packetID: uint16(id), isResend: true, matched: 1})
 	}
 	for i, id := range res.PacketIds {
 		inbound := find(id)
@@ -122,11 +123,8 @@ func (s *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
 // The caller holds qos2.mu.
 func (s *Session) addInbound(inbound *inboundID) {
 	q := &s.qos2
-	if q.inbound == nil {
-		q.inbound = make(map[uint16]*inboundID)
-	}
-	if q.inbound[inbound.packetID] == nil {
-		q.inbound[inbound.packetID] = inbound
+	if q.inbound.Get(inbound.packetID) == nil {
+		q.inbound.Add(inbound.packetID, inbound)
 		s.service.packetIDs.Add(1)
 	}
 }
@@ -134,8 +132,8 @@ func (s *Session) addInbound(inbound *inboundID) {
 // removeInbound undoes addInbound. It leaves a later publish with the same packet ID alone. The caller holds
 // qos2.mu.
 func (s *Session) removeInbound(inbound *inboundID) {
-	if s.qos2.inbound[inbound.packetID] == inbound {
-		delete(s.qos2.inbound, inbound.packetID)
+	if s.qos2.inbound.Get(inbound.packetID) == inbound {
+		s.qos2.inbound.Delete(inbound.packetID)
 		s.service.packetIDs.Add(-1)
 	}
 }
@@ -148,7 +146,7 @@ func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32, digests 
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	for id, inbound := range q.inbound {
+	for id, inbound := range q.inbound.All {
 		if inbound.state == inboundStored {
 			stored = append(stored, uint32(id))
 			digests = append(digests, inbound.digest)
@@ -169,15 +167,17 @@ func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32, digests 
 // storesDigests reports whether the cluster version has the formats for the digests of packet IDs.
 func (s *Service) storesDigests() bool { return s.cfg.View.State().Version() >= version.V3 }
 
+// hasGroup reports whether addGroup has succeeded for a data group.
+func (s *Session) hasGroup(location kernel.Location) bool {
+	s.qos2.mu.Lock()
+	defer s.qos2.mu.Unlock()
+	return slices.Contains(s.qos2.groups, location)
+}
+
 // addGroup has the session's manager list a data group in the session's record, and fence that data group with
 // the attachment's epoch. Only the first call for a data group waits.
 func (s *Session) addGroup(ctx context.Context, location kernel.Location) error {
-	q := &s.qos2
-	q.mu.Lock()
-	known := slices.Contains(q.groups, location)
-	q.mu.Unlock()
-
-	if known {
+	if s.hasGroup(location) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, addGroupWait)
@@ -189,6 +189,7 @@ func (s *Session) addGroup(ctx context.Context, location kernel.Location) error 
 		return kernel.NewError(kernel.CodeUnavailable, "%v", err) // nothing depends on the group yet
 	}
 
+	q := &s.qos2
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -220,6 +221,7 @@ func (s *Session) PublishQoS2(
 	inbound, err := s.inboundFor(packetID, digest)
 	if errors.Is(err, errPacketIDInUse) {
 		q.mu.Unlock()
+		opt.Burst.End()
 		if err := s.releaseForReuse(p, packetID); err != nil {
 			return 0, err
 		}
@@ -279,7 +281,7 @@ func (s *Session) PublishQoS2(
 // inboundFor returns the state of a packet ID, and creates that state if the ID was free. It returns
 // errPacketIDInUse if the ID belongs to a message with another digest. The caller holds qos2.mu.
 func (s *Session) inboundFor(packetID uint16, digest uint64) (*inboundID, error) {
-	inbound, client := s.qos2.inbound[packetID], s.clientID
+	inbound, client := s.qos2.inbound.Get(packetID), s.clientID
 	switch limits := &s.service.cfg.Limits; {
 	case s.detached.Load():
 		return nil, errTakenOver(client)
@@ -287,7 +289,7 @@ func (s *Session) inboundFor(packetID uint16, digest uint64) (*inboundID, error)
 		return nil, errPacketIDInUse
 	case inbound != nil:
 		return inbound, nil
-	case len(s.qos2.inbound) >= limits.PacketIDs:
+	case s.qos2.inbound.Len() >= limits.PacketIDs:
 		return nil, kernel.Errorf(kernel.CodeLimit, "session", client,
 			"too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", limits.PacketIDs)
 	case s.service.packetIDs.Load() >= int64(limits.AllPacketIDs):
@@ -307,13 +309,20 @@ const inboxPart = 63
 
 // Key implements publish.QoS2. It returns the zero key if the session is not durable or the data group is in
 // memory, because no packet ID is logged then.
-func (inbound *inboundID) Key(location kernel.Location, inbox bool) (key kernel.IdempotencyKey, skip bool, err error) {
+func (inbound *inboundID) Key(
+	location kernel.Location,
+	inbox bool,
+	burst *kernel.Burst,
+) (key kernel.IdempotencyKey, skip bool, err error) {
 	s := inbound.session
 	if !s.durable || location.IsProcess() {
 		return key, false, nil
 	}
-	if err := s.addGroup(s.service.ctx, location); err != nil {
-		return key, false, err
+	if !s.hasGroup(location) {
+		burst.End()
+		if err := s.addGroup(s.service.ctx, location); err != nil {
+			return key, false, err
+		}
 	}
 
 	i := slices.IndexFunc(inbound.groups, func(group targetGroup) bool { return group.location == location })
@@ -396,7 +405,7 @@ func (s *Session) Release(packetIDs []uint16, done func(unknown []uint16, err er
 
 	q.mu.Lock()
 	for _, id := range packetIDs {
-		switch inbound := q.inbound[id]; {
+		switch inbound := q.inbound.Get(id); {
 		case inbound == nil || inbound.state == inboundInFlight:
 			unknown = append(unknown, id)
 		case len(inbound.groups) == 0:
@@ -514,7 +523,7 @@ func (s *Session) sendRound(round []packetIDUpdate) (again bool, _ error) {
 	for _, update := range round {
 		for _, inbound := range update.release {
 			// A repeated PUBREL must not free the ID again after PUBCOMP has let the client reuse it.
-			for i := 0; i < len(inbound.groups) && s.qos2.inbound[inbound.packetID] == inbound; i++ {
+			for i := 0; i < len(inbound.groups) && s.qos2.inbound.Get(inbound.packetID) == inbound; i++ {
 				s.qos2.withCopies(inbound.groups[i].location, func(location kernel.Location) {
 					requestFor(location).Release = append(requestFor(location).Release, uint32(inbound.packetID))
 				})

@@ -25,7 +25,7 @@ func TestInboxDoesNotChangeOtherParts(t *testing.T) {
 		inbound := &inboundID{session: s, packetID: 1}
 		parts := make(map[bool]uint8)
 		for _, inbox := range inboxes {
-			key, _, err := inbound.Key(group, inbox)
+			key, _, err := inbound.Key(group, inbox, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
