@@ -27,6 +27,7 @@ var peerRows = []struct {
 	{results.RabbitMQ, loadRow{"AMQP", "amqp-confirm", "--batch 1"}},
 	{results.RabbitMQ, loadRow{"AMQP, batched", "amqp-confirm", ""}},
 	{results.RabbitMQ, loadRow{"AMQP 1.0", "amqp10-confirm", ""}},
+	{results.RabbitMQ, loadRow{"AMQP 1.0, batched", "amqp10-batched", ""}},
 	{results.RabbitMQ, loadRow{"MQTT in, AMQP out", "mixed", "--batch 1"}},
 	{results.Mosquitto, loadRow{"MQTT QoS 1", "mqtt-qos1", "--batch 1"}},
 	{results.Mosquitto, loadRow{"MQTT QoS 1, one at a time", "mqtt-qos1", "--batch 1 --outstanding 1"}},
@@ -39,28 +40,38 @@ var peerRows = []struct {
 	{"", loadRow{"Kafka replay, JSON payload", "kafka-consume", "--payload json --partitions 16"}},
 }
 
-// BenchmarkPeers compares one node with RabbitMQ and Mosquitto, or with the build that -baseline names.
+// BenchmarkPeers compares one node with RabbitMQ, Mosquitto and FlashMQ, or with the build that -baseline names.
 func BenchmarkPeers(b *testing.B) {
-	ours, other := triviumTarget(b, results.Trivium, harness.Binary(b)), peerTarget(b)
-	peers := map[string]target{results.RabbitMQ: other}
-	if *baseline != "" {
-		peers[results.Mosquitto], peers[""] = other, other
-	} else {
-		m := harness.StartMosquitto(b, "persistence true", "max_inflight_messages "+mqttWindow, "max_queued_messages 0")
-		peers[results.Mosquitto] = target{name: results.Mosquitto, Addresses: m.Addresses, Process: &m.Process}
-	}
-
+	ours := triviumTarget(b, results.Trivium, harness.Binary(b))
+	peers := map[string][]target{} // each is started for its first row
 	for _, row := range peerRows {
-		peer, ok := peers[row.peer]
-		if !ok || !selected(b, row.title) {
-			continue
+		kind := row.peer
+		if *baseline != "" {
+			kind = results.Baseline
 		}
 
-		pair := []target{ours, peer}
-		alternate(len(pair), func(i int) {
-			recordLoad(b, row.title, pair[i].name, pair[i].run(b, row.scenario, loadArguments(row.args)...))
-		})
+		switch {
+		case kind == "" || !selected(b, row.title):
+			continue
+		case peers[kind] != nil:
+		case kind == results.Mosquitto:
+			peers[kind] = mqttPeers(b, mqttWindow)
+		default:
+			peers[kind] = []target{peerTarget(b)}
+		}
+		measureRow(b, row.loadRow, append([]target{ours}, peers[kind]...))
 	}
+	measureLiveRows(b)
+}
+
+// measureRow measures a row on some brokers in turn, if it is selected.
+func measureRow(b *testing.B, row loadRow, brokers []target) {
+	if !selected(b, row.title) {
+		return
+	}
+	alternate(len(brokers), func(i int) {
+		recordLoad(b, row.title, brokers[i].name, brokers[i].run(b, row.scenario, loadArguments(row.args)...))
+	})
 }
 
 // BenchmarkDefaultMQTTWindow measures one MQTT 3 subscriber at the default window, which is 20 messages on both brokers.

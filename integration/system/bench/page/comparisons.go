@@ -155,6 +155,7 @@ func (r *renderer) compare(c comparison) string {
 	for _, figure := range c.figures {
 		t[0] = append(t[0], "Trivium, "+units[figure], peer+", "+units[figure], "Ratio")
 	}
+	t[0] = append(t[0], results.FlashMQ+", "+units[results.Rate], "Ratio to "+results.FlashMQ) // left out if empty
 
 	for _, l := range lines {
 		cells := []string{l.title, ""}
@@ -168,7 +169,7 @@ func (r *renderer) compare(c comparison) string {
 			}
 			cells = append(cells, l.cell(results.Trivium, figure), l.cell(l.peer, figure), times)
 		}
-		t.add(cells...)
+		t.add(append(cells, l.cell(results.FlashMQ, results.Rate), l.ratio(results.FlashMQ, results.Rate))...)
 	}
 	return t.String()
 }

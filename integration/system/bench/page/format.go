@@ -19,6 +19,8 @@ var units = map[results.Figure]string{
 	results.P99:             "p99 ms",
 	results.MeanLatency:     "mean ms",
 	results.CPUPerMessage:   "CPU µs per message",
+	results.CPUPerDevice:    "CPU µs per device",
+	results.MemoryPerDevice: "KiB per device",
 	results.CPUShare:        "CPU, % of a core",
 	results.CPUTime:         "CPU seconds",
 	results.SystemCalls:     "system calls per message",

@@ -74,6 +74,8 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 	for _, rate := range []float64{1210, 1000, 1104} {
 		must(t, results.Record("Example", results.Trivium, results.Figures{results.Rate: rate}))
 		must(t, results.Record("Example", results.RabbitMQ, results.Figures{results.Rate: 2 * rate}))
+		must(t, results.Record("With FlashMQ", results.Trivium, results.Figures{results.Rate: 3000}))
+		must(t, results.Record("With FlashMQ", results.FlashMQ, results.Figures{results.Rate: 4000}))
 	}
 
 	file, err := results.Load(root)
@@ -89,6 +91,8 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 	for _, want := range []string{
 		"| Example | 1,100 (1,000–1,210) | 2,210 (2,000–2,420) | 0.50 |",
 		"| Example | msg/s | 2,210 | 1,100 |",
+		"| With FlashMQ | 3,000 |  |  | 4,000 | 0.75 |",
+		"| With FlashMQ | msg/s | 4,000 | 3,000 |",
 	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the page lacks the row %q", want)

@@ -15,7 +15,7 @@ func (r *renderer) wins() string {
 	same, weaker := table{head}, table{head}
 	stack := comparison{block: "stack", section: "[Devices](#in-place-of-three-brokers)", figures: stackFigures}
 	fast := comparison{block: fastDevices, section: "[100 devices](#in-place-of-three-brokers)", figures: stackFigures}
-	for _, peer := range []string{peerStack, results.RabbitMQ, results.Mosquitto, results.Kafka, kafkaWithFsync} {
+	for _, peer := range []string{peerStack, results.RabbitMQ, results.Mosquitto, results.FlashMQ, results.Kafka, kafkaWithFsync} {
 		sources := comparisons
 		if peer == peerStack {
 			sources = []comparison{stack, fast}
@@ -47,7 +47,7 @@ func promisesLess(peer, block, row string) bool {
 	case kafkaWithFsync:
 		return false
 	}
-	return true // Mosquitto acknowledges from memory, also in the stack
+	return true // Mosquitto and FlashMQ acknowledge from memory, the former also in the stack
 }
 
 func (t *table) addWins(peer string, c comparison, l line) {

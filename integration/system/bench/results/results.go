@@ -23,7 +23,11 @@ const (
 	RabbitMQ  = "RabbitMQ"
 	Mosquitto = "Mosquitto"
 	Kafka     = "Kafka"
+	FlashMQ   = "FlashMQ" // beside Mosquitto, if FlashMQVariable is set
 )
+
+// FlashMQVariable is the environment variable that names the binary of FlashMQ, which no package registry has.
+const FlashMQVariable = "FLASHMQ"
 
 // TopicAlone is the row of the part "replay" with which the others are compared.
 const TopicAlone = "The topic alone"
@@ -46,6 +50,8 @@ const (
 	P99             Figure = "p99_ms"
 	MeanLatency     Figure = "mean_latency_ms"
 	CPUPerMessage   Figure = "cpu_us_per_message"
+	CPUPerDevice    Figure = "cpu_us_per_device"
+	MemoryPerDevice Figure = "kib_per_device"
 	CPUShare        Figure = "cpu_percent_of_core"
 	CPUTime         Figure = "cpu_seconds"
 	SystemCalls     Figure = "system_calls_per_message"

@@ -145,6 +145,7 @@ func addVersions(p *results.Part, argv []string) {
 		results.Kafka:     installed("-kafka", "libs/*", `kafka-server-([\d.]+)\.jar`),
 		results.Mosquitto: find(`version (\S+)`, output("mosquitto", "-h")),
 		"Java":            find(`^\S+ (\S+)`, output("java", "--version")),
+		results.FlashMQ:   find(`Version (\S+)`, output(os.Getenv(results.FlashMQVariable), "--version")),
 	} {
 		if version != "" {
 			p.Versions[program] = version
