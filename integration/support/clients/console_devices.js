@@ -146,11 +146,16 @@ async function mapGroupsSubscribers(page) {
   await screenshot(page, "subscribers");
 }
 
-// The page is made to believe that three hours have passed.
+// The page is made to believe that three hours have passed, and is kept from correcting its clock by the broker's.
 async function historyReachesTheLastMessage(page) {
   const silence = 3 * 3600e3;
   await publish("dev/8/state", "last-words");
-  await page.evaluate((ms) => { const now = Date.now; Date.now = () => now() + ms; }, silence);
+  await page.evaluate((ms) => {
+    const now = Date.now;
+    const header = Headers.prototype.get;
+    Date.now = () => now() + ms;
+    Headers.prototype.get = function (name) { return name === "Date" ? null : header.call(this, name); };
+  }, silence);
   await page.route(/history\?kind=plain$/, async (route) =>
     route.fulfill({ json: { ...(await (await route.fetch()).json()), oldest_record_age_ms: silence } }));
 

@@ -67,7 +67,7 @@ run(async (page) => {
   await expectCopies(page, "after the retry has failed", {
     "Topic archive MQTT": ["Kafka consumer group analytics Settled"],
     "Queue billing MQTT": ["Queue billing Dead-lettered to failed Rejected"],
-    "Queue shipping MQTT": ["Queue shipping Settled"],
+    "Queue shipping MQTT": ["Queue shipping Settled acknowledged, rejected, expired, dropped or purged"],
     "Queue failed Dead letter from billing Rejected": ["Queue failed Waiting"],
   });
   await screenshot(page, "find-dead-letter");

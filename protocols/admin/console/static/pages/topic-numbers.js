@@ -32,9 +32,9 @@ function Field({ name, points, seconds, end }) {
 /** Returns the fields of points as {name, isTime}: first those that change, then the constant ones, and then times. */
 function fieldsOf(points) {
   const fields = new Map();
-  for (const { timestamp, numbers } of points) {
+  for (const { arrived, numbers } of points) {
     for (const [name, value] of numbers) {
-      if (!fields.has(name)) fields.set(name, { name, value, isTime: isTimestamp(name, value, timestamp) });
+      if (!fields.has(name)) fields.set(name, { name, value, isTime: isTimestamp(name, value, arrived) });
       fields.get(name).changes ||= value !== fields.get(name).value;
     }
   }
@@ -54,6 +54,13 @@ function Omissions({ isCut, older }) {
   return notes.length > 0 && html`<div class="card-footer">${notes.join(" ")}</div>`;
 }
 
+/** Returns the time at which the charts end. That is now, unless the device's clock is ahead, or behind by more than the range. */
+function endOf(points, range, now) {
+  const last = points.at(-1);
+  const isBehind = last.timestamp < now - range && last.arrived >= now - range;
+  return isBehind ? last.timestamp : Math.max(now, last.timestamp);
+}
+
 /**
  * Draws the `range` ms before now. points is a list of at least one {timestamp, arrived, numbers, isCut} in the order of
  * time.
@@ -61,7 +68,7 @@ function Omissions({ isCut, older }) {
 export function Numbers({ points: all, range, now }) {
   const [chosen, setChosen] = useState(new Map());
   const [offered, setOffered] = useState(offeredAtFirst);
-  const end = Math.max(now, all.at(-1).timestamp); // a device's clock may be ahead
+  const end = endOf(all, range, now);
 
   // If all points are older than the range, the charts reach back to the last one.
   const first = all.findIndex((point) => point.timestamp >= end - range);
@@ -82,5 +89,5 @@ export function Numbers({ points: all, range, now }) {
       ${names.slice(0, offered).map((name) => html`<button type="button" aria-pressed=${isShown(name)} onClick=${() => toggle(name)}>${name}</button>`)}
       ${names.length > offered && html`<button type="button" onClick=${() => setOffered(offered * 5)}>${plural(names.length - offered, "more field")}…</button>`}
     </div>
-    <${Omissions} isCut=${points.some((point) => point.isCut)} older=${all.slice(0, first).filter((point) => point.arrived >= end - range).length} />`;
+    <${Omissions} isCut=${points.some((point) => point.isCut)} older=${all.slice(0, first).filter((point) => point.arrived >= now - range).length} />`;
 }
