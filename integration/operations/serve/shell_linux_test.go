@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/slow"
+	"github.com/trivium-mq/trivium/integration/support/wait"
 )
 
 // openTerminal returns the two ends of a pseudoterminal.
@@ -73,6 +74,39 @@ func TestDiscardingMessagesAsksOnlyAtATerminal(t *testing.T) {
 		got := atTerminal(t, c.line, c.answer)
 		if strings.Contains(got, "[y/N]") != c.asks || !strings.Contains(got, c.want) {
 			t.Errorf("%s, answered with %q: got %q, want %q (with a question: %t)", c.line, c.answer, got, c.want, c.asks)
+		}
+	}
+}
+
+func TestRepeatingMessagesAsksOnlyAtATerminal(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	for _, line := range []string{
+		"queue create dead",
+		"queue create copies",
+		"queue create jobs --argument x-message-ttl=1 --argument x-dead-letter-exchange= --argument x-dead-letter-routing-key=dead",
+		"pub jobs first --server " + b.AMQP,
+		"pub jobs second --server " + b.AMQP,
+	} {
+		command(t, 0, line)
+	}
+	wait.Value(t, "the dead letters", func() string { return command(t, 0, "queue redrive dead --dry-run") },
+		func(got string) bool { return strings.Contains(got, "would send back 2 messages") })
+
+	for _, c := range []struct{ line, answer, want string }{
+		{"queue replay dead copies", "n", "Replay 2 messages of 'dead'?"},
+		{"queue replay dead copies", "n", "has not settled 2 messages"},
+		{"queue replay dead copies --text first", "y", "Replay 1 message of 'dead'?"},
+		{"queue replay dead copies --yes", "", ""},
+		{"queue replay dead copies </dev/null", "", ""},
+		{"queue purge copies --yes", "", "discarding 5 messages"},
+		{"queue redrive dead", "n", "2 messages to queue 'jobs'"},
+		{"queue redrive dead", "n", "nothing was changed"},
+		{"queue redrive dead", "y", "Send back 2 messages of 'dead'?"},
+	} {
+		got, asks := atTerminal(t, c.line, c.answer), c.answer != ""
+		if strings.Contains(got, "[y/N]") != asks || !strings.Contains(got, c.want) {
+			t.Errorf("%s, answered with %q: got %q, want %q (with a question: %t)", c.line, c.answer, got, c.want, asks)
 		}
 	}
 }
@@ -148,7 +182,8 @@ func TestLowerLimitsAskOnlyIfStoredMessagesExceedThem(t *testing.T) {
 
 		{"group rewind readers 3", "n", "skips 2 records that it has not read"},
 		{"group rewind readers 3", "y", "has skipped 2 records"},
-		{"group rewind readers start", "", "brings back 3 records"},
+		{"group rewind readers start", "n", "brings back 3 messages"},
+		{"group rewind readers start", "y", "brings back 3 records"},
 		{"group rewind readers end", "n", "skips 5 records that it has not read"},
 		{"group rewind readers end </dev/null", "", "has skipped 5 records"},
 		{"group rewind jobs end", "n", "discards 1 message"},
