@@ -25,7 +25,7 @@ var errGone = errors.New("log: batch was flushed or trimmed during the read")
 
 // Body is the payload of one committed log entry, which contains batches. Partitions
 // refer to ranges of it. Its bytes may be evicted from the cache and are then reread
-// from the Source. The log's writer owns shared and last.
+// from the Source. The log's writer owns shared and last. A packed batch has a Body of its own; see Packed.
 type Body struct {
 	item
 	log   *Log
@@ -36,6 +36,8 @@ type Body struct {
 	links  atomic.Int32 // references from partition heads and, in a volatile log, from flushes
 	shared bool         // some batch has several targets
 	last   int          // position of the last linked batch, to detect sharing
+
+	packed *packedIn // nil for the body of an entry
 
 	loading sync.Mutex // serializes reads from the Source
 }
@@ -68,6 +70,9 @@ func (b *Body) link(off int) {
 	b.shared = b.shared || b.last == off
 	b.last = off
 	first := b.links.Add(1) == 1
+	if first && b.packed != nil {
+		b.packed.entry.links.Add(1)
+	}
 	if b.log.source != nil {
 		return
 	}
@@ -88,6 +93,9 @@ func (b *Body) unlink() {
 	} else {
 		b.log.cache.remove(&b.item)
 	}
+	if b.packed != nil {
+		b.packed.entry.unlink()
+	}
 }
 
 // load returns the entry's payload, from the cache or from the source.
@@ -105,7 +113,7 @@ func (b *Body) load() ([]byte, error) {
 	if data := b.get(); data != nil {
 		return data, nil
 	}
-	data, err := b.read(nil)
+	data, err := b.read(nil, false)
 	if err == nil {
 		b.log.cache.recordMiss(b, blockBody)
 		b.log.cache.put(&b.item, data)
@@ -123,10 +131,14 @@ func (b *Body) peek(scratch *[]byte) ([]byte, error) {
 		return nil, errGone
 	}
 	b.log.cache.recordMiss(b, blockPeekedBody)
-	return b.read(scratch)
+	return b.read(scratch, true)
 }
 
-func (b *Body) read(scratch *[]byte) (data []byte, err error) {
+func (b *Body) read(scratch *[]byte, uncached bool) (data []byte, err error) {
+	if b.packed != nil {
+		return b.unpack(uncached)
+	}
+
 	if source, ok := b.log.source.(bufferSource); ok && scratch != nil {
 		data, err = source.DataInto(b.index, scratch)
 	} else {

@@ -210,7 +210,12 @@ func (c *Cache) add(key blockKey, it *blockItem, data []byte, size int64) {
 func (c *Cache) recordMiss(b *Body, kind blockKind) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.limit.recordMiss(blockKey{log: b.log, kind: kind, index: b.index}, int64(b.size))
+
+	key := blockKey{log: b.log, kind: kind, index: b.index}
+	if b.packed != nil {
+		key.pos = int64(b.packed.off)
+	}
+	c.limit.recordMiss(key, int64(b.size))
 }
 
 // forget drops all blocks of a closed log.

@@ -79,8 +79,18 @@ const (
 // DueCompaction is a step that NextCompaction found to be due.
 type DueCompaction struct {
 	CompactionStep
-	Bytes int64 // size of its input
+	Bytes int64 // size of its input before compression
+	Space int64 // the disk space that a copy of its input may need, in bytes
 	More  bool  // the pass has further steps
+}
+
+// add counts a run as a part of the step's input.
+func (due *DueCompaction) add(r *run) {
+	// A step compresses again what it keeps, perhaps less well. Without this bound, a run that has shrunk ten times could
+	// need more space than the disk has.
+	const maxGrowth = 2
+	due.Bytes += r.Bytes
+	due.Space += min(r.Bytes, maxGrowth*r.Stored)
 }
 
 // MayCompact reports whether NextCompaction may find a step. It judges old runs by the totals of their spans,
@@ -164,7 +174,8 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 			due.More = true
 			break
 		}
-		due.End, due.Bytes = r.End, due.Bytes+r.Bytes
+		due.End = r.End
+		due.add(&r)
 	}
 	return due, true
 }
@@ -547,7 +558,14 @@ func (w *runWriter) add(e *segment.Entry, batch []byte) error {
 		MaxTime:   record.MaxTimestamp(batch),
 		Appended:  e.Appended,
 	})
-	if err := w.Append(batch, nil); err != nil {
+
+	var err error
+	if e.Packed {
+		err = w.Repack(batch)
+	} else {
+		err = w.Append(batch, nil)
+	}
+	if err != nil {
 		return err
 	}
 

@@ -33,7 +33,7 @@ type sourceFile struct {
 // copied into the segment.
 //
 // A link keeps a whole file on disk, so link creates none for a small segment, or for a file from which the segment
-// needs little. A batch that gets compressed is not linked either. It is not known yet which batches will compress, so
+// needs little. A batch that the flush compresses is not linked either. It is not known yet which batches will compress, so
 // link creates no links if the previous flush compressed many large batches.
 func (p *Plan) link() (map[*Body]segment.Link, error) {
 	l := p.log
@@ -77,18 +77,19 @@ func (p *Plan) link() (map[*Body]segment.Link, error) {
 func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64) {
 	type batch struct {
 		body *Body
-		off  uint32
+		off  int
 	}
 
 	counted := make(map[batch]bool) // a batch may have several targets
 	for i := range p.parts {
 		for _, r := range p.parts[i].refs {
-			if r.length < segment.MinLinkedBatch || counted[batch{r.body, r.off}] {
+			body, off, length := r.stored()
+			if length < segment.MinLinkedBatch || counted[batch{body, off}] {
 				continue
 			}
 
-			counted[batch{r.body, r.off}] = true
-			name, offset, ok := source.Locate(r.body.index)
+			counted[batch{body, off}] = true
+			name, offset, ok := source.Locate(body.index)
 			if !ok {
 				continue
 			}
@@ -99,9 +100,9 @@ func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64)
 			if !found {
 				files = slices.Insert(files, at, &sourceFile{name: name, offsets: make(map[*Body]int64)})
 			}
-			files[at].offsets[r.body] = offset
-			files[at].bytes += int64(r.length)
-			total += int64(r.length)
+			files[at].offsets[body] = offset
+			files[at].bytes += int64(length)
+			total += int64(length)
 		}
 	}
 	return files, total

@@ -121,6 +121,10 @@ func (r *replica) apply(index uint64, data []byte) {
 		r.checkpoint(r.log.BeginFlush(index))
 		return
 	}
+	if bytes.HasPrefix(data, []byte(packedEntry)) {
+		linkPacked(r.log, index, data, len(packedEntry), r.log.Partition(1), r.log.Partition(2))
+		return
+	}
 	link(r.log, index, data, r.log.Partition(1), r.log.Partition(2))
 }
 

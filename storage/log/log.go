@@ -85,7 +85,7 @@ type Log struct {
 	tiered    atomic.Bool // see Tiered
 	summaryMu sync.Mutex  // held by SaveSummary
 
-	headBytes atomic.Int64 // size of the batches in partition heads
+	headBytes atomic.Int64 // see HeadBytes
 	bytes     atomic.Int64 // memory used by the heads of a volatile log
 	absent    atomic.Int32 // number of missing segments
 
@@ -225,7 +225,7 @@ func (l *Log) Partition(partition uint64) *Partition {
 	return l.parts[partition]
 }
 
-// HeadBytes returns the size of the batches that are not flushed yet.
+// HeadBytes returns the size of the batches that are not flushed yet, as the log entries store them.
 func (l *Log) HeadBytes() int64 { return l.headBytes.Load() }
 
 // Close closes the segment files; concurrent reads fail. No call of Plan.Write may be running. Writer only.

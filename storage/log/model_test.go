@@ -46,6 +46,7 @@ const (
 	cmdTrim
 	cmdFlush
 	cmdCompact
+	cmdPublishPacked
 )
 
 func (m *machine) propose(kind byte, targets []byte, rest []byte) {
@@ -72,6 +73,12 @@ func (m *machine) apply(index uint64, data []byte) {
 			p := m.log.Partition(uint64(id))
 			p.Link(p.End(), body, off, len(rest), record.LastOffsetDelta(rest), record.MaxTimestamp(rest))
 		}
+	case cmdPublishPacked:
+		var parts []*Partition
+		for _, id := range targets {
+			parts = append(parts, m.log.Partition(uint64(id)))
+		}
+		linkPacked(m.log, index, data, off, parts...)
 	case cmdTrim:
 		p := m.log.Partition(uint64(targets[0]))
 		p.Trim(p.Start() + int64(rest[0]))
@@ -122,6 +129,9 @@ func (m *machine) applyModel(data []byte) {
 		m.model[uint64(targets[0])] = &modelPart{}
 	case cmdDrop:
 		delete(m.model, uint64(targets[0]))
+	case cmdPublishPacked:
+		rest = unpackForm(rest)
+		fallthrough
 	case cmdPublish:
 		var it record.Iter
 		if err := it.Reset(rest, nil); err != nil {
@@ -364,7 +374,12 @@ func (m *machine) step(rng *rand.Rand, next *byte) {
 		if rng.Intn(3) > 0 {
 			n = 1
 		}
-		m.propose(cmdPublish, ids[:n], values(m.wal.last+1, 1+rng.Intn(8), rng.Intn(4) == 0))
+		batch := values(m.wal.last+1, 1+rng.Intn(8), rng.Intn(4) == 0)
+		if form := packedForm(batch); form != nil && m.wal.last%2 == 0 {
+			m.propose(cmdPublishPacked, ids[:n], form)
+		} else {
+			m.propose(cmdPublish, ids[:n], batch)
+		}
 	}
 }
 

@@ -65,7 +65,8 @@ type Partition struct {
 	end   atomic.Int64
 	size  atomic.Int64 // bytes of the batches in runs and head
 
-	appended atomic.Int64 // bytes linked since the log was opened
+	appended  atomic.Int64 // bytes linked since the log was opened
+	headSaved atomic.Int64 // bytes by which packs have shortened the head
 
 	dropped atomic.Bool
 	lookups lookups
@@ -90,6 +91,9 @@ func (p *Partition) Start() int64 { return p.start.Load() }
 
 // End returns the offset that the next record will get.
 func (p *Partition) End() int64 { return p.end.Load() }
+
+// Dropped reports whether the partition has been dropped, so that it will never grow again.
+func (p *Partition) Dropped() bool { return p.dropped.Load() }
 
 // Bytes returns the size of the partition's batches. A batch in the head counts until it is entirely below Start. A
 // batch in a segment counts until its whole run is below Start; see also Log.ReleaseTrimmed.
@@ -127,7 +131,13 @@ func (p *Partition) link(base int64, body *Body, off, length int, lastDelta int3
 	}
 	p.size.Add(int64(length))
 	p.appended.Add(int64(length))
-	p.log.headBytes.Add(int64(length))
+
+	stored := length
+	if body.packed != nil {
+		stored = body.packed.length
+		p.headSaved.Add(int64(length - stored))
+	}
+	p.log.headBytes.Add(int64(stored))
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -242,12 +252,14 @@ func (p *Partition) releaseRuns(runs []run) {
 
 // releaseRefs subtracts removed references from the size counters.
 func (p *Partition) releaseRefs(refs []ref) {
-	var bytes int64
+	var bytes, stored int64
 	for i := range refs {
 		bytes += int64(refs[i].length)
+		stored += refs[i].storedLength()
 	}
 
-	p.log.headBytes.Add(-bytes)
+	p.headSaved.Add(stored - bytes)
+	p.log.headBytes.Add(-stored)
 	if p.log.source == nil {
 		p.log.bytes.Add(-refOverhead * int64(len(refs)))
 	}

@@ -130,7 +130,7 @@ func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (
 			}
 		}
 		due.End = r.End
-		due.Bytes += r.Bytes
+		due.add(r)
 		dead += m.deadBytes
 		batches += int(r.Entries)
 		ranges += len(live)
@@ -141,7 +141,7 @@ func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (
 	}
 	if before != nil && policy.joins(p, before, dead, stepRanges-ranges) {
 		due.First = before.Base
-		due.Bytes += before.Bytes
+		due.add(before)
 	}
 
 	due.Partition = p.id

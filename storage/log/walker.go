@@ -266,7 +266,7 @@ func (w *walker) headBatch() ([]byte, error) {
 	r := &w.head[w.i]
 	data, err := w.loadBody(r.body)
 	if err != nil {
-		return nil, err
+		return nil, w.bodyError(err)
 	}
 	return data[r.off : r.off+r.length : r.off+r.length], nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
@@ -26,11 +27,15 @@ const (
 	Zstd
 )
 
+var codecNames = []string{"none", "gzip", "snappy", "lz4", "zstd"}
+
+// CodecByName returns the codec with one of Kafka's names, or None for any other name.
+func CodecByName(name string) Codec { return Codec(max(slices.Index(codecNames, name), 0)) }
+
 // String returns Kafka's name of the codec.
 func (c Codec) String() string {
-	names := [...]string{"none", "gzip", "snappy", "lz4", "zstd"}
-	if int(c) < len(names) {
-		return names[c]
+	if int(c) < len(codecNames) {
+		return codecNames[c]
 	}
 	return fmt.Sprintf("codec %d", uint8(c))
 }

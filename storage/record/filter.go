@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 )
@@ -114,7 +116,31 @@ func (f *Filter) Compress(batch []byte, codec Codec) ([]byte, error) {
 		return nil, fmt.Errorf("record: compress a batch: %w", err)
 	}
 
-	out := f.out.Bytes()
+	return finishCompressed(f.out.Bytes(), batch, codec), nil
+}
+
+// CompressChecked is like Compress for a batch that only one node compresses, and so also writes snappy. It returns a new
+// batch, which it has decompressed and compared with the original, or else batch itself.
+func (f *Filter) CompressChecked(batch []byte, codec Codec) []byte {
+	var out []byte
+	if codec == Snappy {
+		out = finishCompressed(slices.Concat(batch[:HeaderSize], s2.EncodeSnappy(nil, batch[HeaderSize:])), batch, codec)
+	} else if compressed, err := f.Compress(batch, codec); err == nil {
+		out = slices.Clone(compressed)
+	}
+	if out == nil || len(out) >= len(batch) {
+		return batch
+	}
+
+	records, err := Records(out, f.Decompressor)
+	if err != nil || !bytes.Equal(records, batch[HeaderSize:]) {
+		return batch
+	}
+	return out
+}
+
+// finishCompressed corrects the header of out, which is that of batch followed by its records in a codec.
+func finishCompressed(out, batch []byte, codec Codec) []byte {
 	binary.BigEndian.PutUint32(out[posLength:], uint32(len(out)-lengthOverhead))
 	attributes := Attributes(batch) | int16(codec)
 	if codec != None && TimeOrderOf(batch).Lag > MaxHiddenLag {
@@ -122,7 +148,7 @@ func (f *Filter) Compress(batch []byte, codec Codec) ([]byte, error) {
 	}
 	binary.BigEndian.PutUint16(out[posAttributes:], uint16(attributes))
 	setCRC(out)
-	return out, nil
+	return out
 }
 
 // appendRebased appends well-formed records with shift added to their timestamp deltas.

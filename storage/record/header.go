@@ -68,6 +68,9 @@ func BaseOffset(batch []byte) int64 {
 // Length returns the length field, which is the batch size minus 12 bytes.
 func Length(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posLength:])) }
 
+// Size returns the size of the whole batch in bytes, according to its header.
+func Size(header []byte) int { return int(Length(header)) + lengthOverhead }
+
 // LeaderEpoch returns the partition leader epoch of the batch.
 func LeaderEpoch(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posLeaderEpoch:])) }
 

@@ -32,8 +32,8 @@ const (
 	sampleBytes = 4 << 10
 )
 
-// compressible reports whether a batch may be put in a block.
-func compressible(batch []byte) bool {
+// Compressible reports whether a batch may be put in a block.
+func Compressible(batch []byte) bool {
 	if len(batch) < record.HeaderSize || record.BatchCodec(batch) != record.None {
 		return false
 	}
@@ -41,8 +41,11 @@ func compressible(batch []byte) bool {
 		return true
 	}
 	collected := record.Attributes(batch)&record.AttrBrokerEncoded != 0
-	return collected && len(batch) <= maxBlockBytes && len(batch)/smallRecord < int(record.Count(batch))
+	return collected && len(batch) <= maxBlockBytes && HasSmallRecords(batch)
 }
+
+// HasSmallRecords reports whether the records of an uncompressed batch average less than 1 KiB.
+func HasSmallRecords(batch []byte) bool { return len(batch)/smallRecord < int(record.Count(batch)) }
 
 // shrinks reports whether compression saves enough to be worth the time of all readers.
 func shrinks(compressed, plain []byte) bool { return 3*len(compressed) <= 2*len(plain) }
@@ -132,6 +135,10 @@ var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
 // Block reads and decompresses the block of an entry. It reuses buf if that is large enough. The
 // error is a *CorruptionError for the entry's offsets, unless Transient is true for it.
 func (f *File) Block(buf []byte, e *Entry) ([]byte, error) {
+	if e.Packed {
+		return f.unpack(buf[:0], e)
+	}
+
 	stored := readBuffers.Get().(*[]byte)
 	defer readBuffers.Put(stored)
 

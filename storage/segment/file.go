@@ -169,9 +169,12 @@ const storedEpoch = 0
 func (f *File) Batches(dst []byte, blocks BlockReader, entries ...Entry) (_ []byte, err error) {
 	for len(entries) > 0 && err == nil {
 		n := 1
-		if entries[0].InBlock() {
+		switch {
+		case entries[0].Packed:
+			dst, err = f.appendUnpacked(dst, &entries[0])
+		case entries[0].InBlock():
 			dst, err = f.appendFromBlock(dst, blocks, &entries[0])
-		} else {
+		default:
 			for n < len(entries) && entries[n].Location == entries[n-1].following() {
 				n++
 			}

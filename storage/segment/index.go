@@ -36,6 +36,8 @@ type Entry struct {
 	// LogAppendTime means that MaxTime is the timestamp of every record in this run, whatever
 	// the stored batch says. Other runs that share the batch may keep its timestamps.
 	LogAppendTime bool
+	// Packed means that the batch's block is a pack, and holds no other batch.
+	Packed bool
 }
 
 // Location is the place of a batch in a file.
@@ -61,10 +63,10 @@ func (e *Entry) StoredLen() int64 {
 
 // following returns the location of a batch that directly follows e, in its block if it has one.
 func (e *Entry) following() Location {
-	if e.InBlock() {
+	if e.InBlock() && !e.Packed {
 		return Location{e.Pos, e.BlockLen, e.BlockPos + e.Length}
 	}
-	return Location{Pos: e.Pos + int64(e.Length)}
+	return Location{Pos: e.Pos + e.StoredLen()}
 }
 
 // beforePage returns the entry that the first entry of each page is encoded against, in place of a previous entry.
@@ -79,7 +81,7 @@ func appendEntry(b []byte, e, previous *Entry) []byte {
 	skew := e.MaxTime - previous.MaxTime - elapsed
 	moved := e.Location != previous.following()
 
-	b = codec.AppendFlags(b, e.Shared, e.LogAppendTime, gap != 0, e.LastDelta != 0, elapsed != 0, skew != 0, moved)
+	b = codec.AppendFlags(b, e.Shared, e.LogAppendTime, gap != 0, e.LastDelta != 0, elapsed != 0, skew != 0, moved, e.Packed)
 	b = codec.AppendUint(b, uint64(e.Length))
 	if gap != 0 {
 		b = codec.AppendInt(b, gap)
@@ -105,7 +107,7 @@ func appendEntry(b []byte, e, previous *Entry) []byte {
 func readEntry(d *codec.Reader, previous *Entry) Entry {
 	e := Entry{Base: previous.Last() + 1, MaxTime: previous.MaxTime, Appended: previous.Appended, Location: previous.following()}
 	var gap, several, elapsed, skew, moved bool
-	d.Flags(&e.Shared, &e.LogAppendTime, &gap, &several, &elapsed, &skew, &moved)
+	d.Flags(&e.Shared, &e.LogAppendTime, &gap, &several, &elapsed, &skew, &moved, &e.Packed)
 	e.Length = int32(d.UpTo(record.MaxBatchBytes))
 	if gap {
 		e.Base += d.Int()
@@ -123,7 +125,7 @@ func readEntry(d *codec.Reader, previous *Entry) Entry {
 	}
 	if moved {
 		e.Pos = previous.Pos + d.Int()
-		e.BlockLen = int32(d.UpTo(maxBlockBytes))
+		e.BlockLen = int32(d.UpTo(max(maxBlockBytes, int(e.Length))))
 		e.BlockPos = int32(d.UpTo(maxBlockBytes))
 	}
 	return e
@@ -143,7 +145,8 @@ func decodePage(b []byte, r *Run, n int) ([]Entry, error) {
 		e := readEntry(&d, &previous)
 		badOffsets := e.Base <= previous.Last() || e.Base >= r.End || e.Last() >= r.End
 		badLocation := e.Length == 0 || e.Pos < HeaderSize || e.Pos > r.IndexPos-e.StoredLen() || e.BlockPos < 0
-		if badOffsets || badLocation {
+		badPack := e.Packed && (e.BlockLen == 0 || e.BlockPos != 0)
+		if badOffsets || badLocation || badPack {
 			return nil, fmt.Errorf("invalid index entry for offset %d", e.Base)
 		}
 		entries[i] = e

@@ -46,6 +46,7 @@ type Writer struct {
 type storedBatch struct {
 	Location
 	stored int32
+	packed bool
 }
 
 // bufferBytes is the size of the write buffer.
@@ -77,7 +78,7 @@ func (w *Writer) Append(batch []byte, link *Link) error {
 		w.linkable += int64(len(batch))
 	}
 
-	if len(batch) < LargeBatch && compressible(batch) {
+	if len(batch) < LargeBatch && Compressible(batch) {
 		w.addToBlock(batch)
 		w.blockLinks = append(w.blockLinks, link)
 		if len(w.block) >= blockBytes || len(w.batches)-w.blockStart == PageEntries {
@@ -87,7 +88,7 @@ func (w *Writer) Append(batch []byte, link *Link) error {
 	}
 
 	w.EndBlock()
-	if compressible(batch) {
+	if Compressible(batch) {
 		w.addToBlock(batch)
 		if w.writeBlock() {
 			return w.err
@@ -95,7 +96,7 @@ func (w *Writer) Append(batch []byte, link *Link) error {
 		w.block, w.batches = w.block[:0], w.batches[:w.blockStart]
 	}
 
-	w.batches = append(w.batches, storedBatch{Location{Pos: w.pos}, int32(len(batch))})
+	w.batches = append(w.batches, storedBatch{Location: Location{Pos: w.pos}, stored: int32(len(batch))})
 	w.writePlain(batch, link)
 	return w.err
 }
@@ -103,7 +104,13 @@ func (w *Writer) Append(batch []byte, link *Link) error {
 // writePlain writes a batch without compression, or only its base offset if link is not nil.
 func (w *Writer) writePlain(batch []byte, link *Link) {
 	w.write(noBaseOffset[:])
-	rest := batch[baseOffsetSize:]
+	w.writeOrLink(batch, link, baseOffsetSize)
+}
+
+// writeOrLink adds the bytes of b from a position on to the content. If link says where a linked file holds b, the file
+// itself omits them.
+func (w *Writer) writeOrLink(b []byte, link *Link, from int64) {
+	rest := b[from:]
 	if link == nil {
 		w.write(rest)
 		return
@@ -111,7 +118,7 @@ func (w *Writer) writePlain(batch []byte, link *Link) {
 
 	w.linked = append(w.linked, linkedRange{
 		Pos:    w.pos,
-		Offset: link.Offset + baseOffsetSize,
+		Offset: link.Offset + from,
 		Length: uint32(len(rest)),
 		Link:   link.Number,
 	})
@@ -123,7 +130,7 @@ func (w *Writer) addToBlock(batch []byte) {
 	if len(w.block) == 0 {
 		w.blockStart, w.blockLinks = len(w.batches), w.blockLinks[:0]
 	}
-	w.batches = append(w.batches, storedBatch{Location{BlockPos: int32(len(w.block))}, int32(len(batch))})
+	w.batches = append(w.batches, storedBatch{Location: Location{BlockPos: int32(len(w.block))}, stored: int32(len(batch))})
 	w.block = append(append(w.block, noBaseOffset[:]...), batch[baseOffsetSize:]...)
 }
 
@@ -193,8 +200,8 @@ func (w *Writer) SetCompacted(offset, horizon int64) {
 	w.run.Compacted, w.run.Horizon = offset, horizon
 }
 
-// Add adds the batch with the given number to the run, and ignores e.Location. A run needs at least
-// one batch, and offsets must ascend.
+// Add adds the batch with the given number to the run, and ignores e.Location and e.Packed. A run needs at
+// least one batch, and offsets must ascend.
 func (w *Writer) Add(e Entry, batch int) {
 	r := &w.run
 	if r.Entries == 0 {
@@ -220,6 +227,7 @@ func (w *Writer) Add(e Entry, batch int) {
 		}
 	}
 	e.Location = w.batches[batch].Location
+	e.Packed = w.batches[batch].packed
 	w.page = appendEntry(w.page, &e, &w.previous)
 	w.previous = e
 	r.Entries++
