@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // TopicConfig holds the settings that were set explicitly on a topic, by name, with
@@ -19,6 +21,7 @@ type TopicConfig map[string]string
 // Names of the topic settings that have an effect.
 const (
 	CleanupPolicy      = "cleanup.policy"
+	CompressionType    = "compression.type"
 	DeleteRetentionMs  = "delete.retention.ms"
 	MaxCompactionLagMs = "max.compaction.lag.ms"
 	MaxMessageBytes    = "max.message.bytes"
@@ -89,7 +92,7 @@ var TopicSettings = []TopicSetting{
 	},
 	{Name: "compression.lz4.level", Type: Int32Setting, Default: "9", min: 1, max: 17},
 	{
-		Name:    "compression.type",
+		Name:    CompressionType,
 		Type:    StringSetting,
 		Default: "producer",
 		choices: []string{"uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"},
@@ -329,6 +332,9 @@ func (c TopicConfig) Spreads() bool { return c[Placement] == PlacementSpread }
 
 // Deletes reports whether the cleanup policy allows deleting the oldest records.
 func (c TopicConfig) Deletes() bool { return strings.Contains(c.Get(CleanupPolicy), "delete") }
+
+// Codec returns the codec that compression.type names, or Uncompressed if it names none.
+func (c TopicConfig) Codec() Codec { return record.CodecByName(c[CompressionType]) }
 
 // UsesLogAppendTime reports whether the broker sets the timestamps of the records.
 func (c TopicConfig) UsesLogAppendTime() bool { return c[TimestampType] == "LogAppendTime" }

@@ -92,3 +92,12 @@ func (b *Broker) follower(loc kernel.Location) datagroup.LogSource {
 	}
 	return leader.ReplicaSource(replica)
 }
+
+// completeReplica implements datagroup.Config.Replica.
+func (b *Broker) completeReplica(group uint32) datagroup.Replica {
+	replica, ok := b.Node.Replica(group)
+	if !ok || !replica.FullyReplicated() || !b.Node.PeersKnowPacks() {
+		return nil
+	}
+	return replica
+}

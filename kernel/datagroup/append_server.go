@@ -42,6 +42,9 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 		defer a.stop()
 		for {
 			batch, err := stream.Recv()
+			if err == nil {
+				err = s.unpack(batch)
+			}
 			if err != nil || a.Send(batch) != nil {
 				return
 			}
@@ -52,6 +55,15 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 		if err = stream.Send(outcomes); err == nil {
 			outcomes, err = a.Recv()
 		}
+	}
+	return err
+}
+
+// unpack decompresses the appends of a message, and logs an error, which ends the stream.
+func (s *server) unpack(batch *datagrouppb.AppendBatch) error {
+	err := unpackAppends(batch)
+	if err != nil {
+		s.client.cfg.Logger.Error().Err(err).Stringer("location", s.location).Msg("refused publishes of another node, which sends them again")
 	}
 	return err
 }

@@ -35,6 +35,8 @@ type appendStream struct {
 	// Only run uses these.
 	slots      map[*Targets]uint32
 	partitions int // in slots
+	packer     appendPacker
+	topics     []kernel.TopicID // for packer: the first topic of each append in the last result of next
 
 	// group.mu guards these.
 	answered bool  // an append has got its final outcome
@@ -56,6 +58,10 @@ func (g *group) openAppends(local *server) (*appendStream, error) {
 	defer time.AfterFunc(openTimeout, cancel).Stop()
 
 	s := &appendStream{group: g, cancel: cancel, local: local, slots: make(map[*Targets]uint32)}
+	if local == nil {
+		s.packer.packer = g.client.cfg.Packer
+	}
+
 	var recalled *datagrouppb.AppendOutcomes
 	var err error
 	if local != nil {
@@ -91,6 +97,9 @@ func (s *appendStream) run() error {
 	for sendErr := error(nil); ; {
 		located := s.client.cfg.Router.Changed()
 		if batch := s.next(sendErr == nil); batch != nil {
+			if s.packer.packer != nil {
+				s.packer.pack(batch, s.topics)
+			}
 			sendErr = s.conn.Send(batch) // receive gets the cause
 			continue
 		}
@@ -138,6 +147,7 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 		s.checkSendable()
 	}
 	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
+	s.topics = s.topics[:0]
 	for _, e := range unsent {
 		if size >= batchBytes || e.process != unsent[0].process { // the leader checks one process per batch
 			break
@@ -156,6 +166,9 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 			size += len(e.targets.Partitions) * 2 * len(kernel.TopicID{})
 		}
 		batch = append(batch, &e.msg)
+		if s.packer.packer != nil {
+			s.topics = append(s.topics, e.targets.firstTopic())
+		}
 	}
 	q.sent += len(batch)
 	return &datagrouppb.AppendBatch{Appends: batch, Floor: q.base, Process: unsent[0].process}

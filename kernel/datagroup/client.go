@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -16,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
@@ -40,9 +42,14 @@ type Config struct {
 	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
 	// may be nil.
 	Discards *kernel.Discards
-	// RecoveryEpoch returns the recovery epoch of a data group that this node leads; see raftgroup.Epoch. An offset
+	// RecoveryEpoch returns the recovery epoch of this node's replica of a data group; see raftgroup.Epoch. An offset
 	// may name different records in different epochs. It may be nil.
 	RecoveryEpoch func(group uint32) uint32
+	// Replica returns this node's replica of a data group. The result is nil if there is no complete one, or if a member of
+	// the cluster may not know references. It must not block, and may be nil.
+	Replica func(group uint32) Replica
+	// Packer compresses the appends for leaders on other nodes. It may be nil.
+	Packer *pack.Packer
 	// QueueBytes is the size of the append queues of all groups together from which a full queue takes no more. 0 means
 	// no such limit.
 	QueueBytes int64
@@ -61,7 +68,9 @@ type Client struct {
 	// confirmWait is how long acks collect before the leader is asked whether they are committed.
 	confirmWait time.Duration
 
-	largeBytes atomic.Int64 // see largeAppend
+	largeBytes   atomic.Int64        // see largeAppend
+	readingBytes *semaphore.Weighted // see maxReadingBytes
+	deliveries   struct{ fromReplica, fromLeader atomic.Uint64 }
 
 	consumers topicConsumers
 	followed  atomic.Pointer[catalog.State] // the latest state that followTopics has handled
@@ -80,6 +89,8 @@ func New(cfg Config) *Client {
 		leaderWait:  rpc.Timeout,
 		confirmWait: confirmInterval,
 		groups:      make(map[kernel.Location]*group),
+
+		readingBytes: semaphore.NewWeighted(maxReadingBytes),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	if cfg.View != nil {
@@ -92,6 +103,12 @@ func New(cfg Config) *Client {
 // Close fails the appends that wait for a leader and ends the consumers that need one. It does not
 // block.
 func (c *Client) Close() { c.cancel() }
+
+// RemoteDeliveries returns how many records the leaders on other nodes have pushed to this node's consumers: those that it has
+// read from its own replicas, and those whose bodies the leaders have sent.
+func (c *Client) RemoteDeliveries() (fromReplica, fromLeader uint64) {
+	return c.deliveries.fromReplica.Load(), c.deliveries.fromLeader.Load()
+}
 
 // Group returns the message path of the group at loc. The value is the same on every call and
 // follows the group's leader.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -27,11 +28,15 @@ type consumerServer struct {
 	done    chan struct{}  // closed when the stream has ended and all consumers have left or are suspended
 	paused  bool           // the client has confirmed a pause; guarded by server.mu
 
+	replicaKeepsUp atomic.Bool // as the client's last message says
+
 	mu        sync.Mutex
 	consumers map[uint64]*servedConsumer // nil once the stream has ended
 	out       []*datagrouppb.ConsumerEvent
 	bytes     int // of out
 	throttled []*servedConsumer
+	// bodiesUntil has the topics whose records the client has failed to read from its replica.
+	bodiesUntil map[kernel.TopicID]time.Time
 }
 
 // Consume implements datagrouppb.StreamsServer.
@@ -195,6 +200,7 @@ func (c *consumerServer) receive(stream datagrouppb.Streams_ConsumeServer) {
 			return
 		}
 		c.process.Store(msg.Process)
+		c.replicaKeepsUp.Store(msg.ReplicaKeepsUp)
 		for _, r := range msg.Requests {
 			c.handle(r)
 		}
@@ -207,7 +213,7 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	served := c.consumers[r.Consumer]
 	switch {
 	case r.GetJoin() != nil && served == nil && c.consumers != nil:
-		served = &servedConsumer{stream: c, id: r.Consumer, pull: r.GetJoin().Pull}
+		served = &servedConsumer{stream: c, id: r.Consumer, topic: kernelpb.TopicID(r.GetJoin().Topic), pull: r.GetJoin().Pull}
 		served.joining.Lock()
 		c.consumers[served.id] = served
 		c.joined.Add(1)
@@ -228,6 +234,8 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	}
 	switch {
 	case r.Call == nil:
+	case r.GetBodies() != nil:
+		c.sendBodies(r.GetBodies())
 	case r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS:
 		go func() {
 			c.reply(r, &datagrouppb.ConsumerReply{Error: kernelpb.NewError(c.server.group.SyncAcks(c.ctx))})
@@ -250,6 +258,7 @@ func (c *consumerServer) reply(r *datagrouppb.ConsumerRequest, reply *datagroupp
 type servedConsumer struct {
 	stream *consumerServer
 	id     uint64
+	topic  kernel.TopicID
 	pull   bool
 	lost   []kernel.RecordID // only Join writes it
 
@@ -435,7 +444,7 @@ func (served *servedConsumer) newProxy() *kernel.SharedPrefetch {
 
 // Deliver implements kernel.Receiver.
 func (served *servedConsumer) Deliver(batch []kernel.Delivery) {
-	c, msg := served.stream, encodeDeliveries(batch)
+	c, msg := served.stream, served.encode(batch)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	served.credit -= len(batch)

@@ -1,6 +1,7 @@
 package datagroup
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -18,21 +19,33 @@ var errStreamEnded = kernel.NewError(kernel.CodeUnknown,
 	"the outcome is unknown: the connection to the leader of the data group was lost")
 
 // consumerStream is the client's side of a consumer stream. One goroutine receives its events and
-// calls all Receivers, which never block, so a slow consumer delays no other.
+// calls the Receivers, which never block, so a slow consumer delays no other. See deferredEvents for events that must wait.
 type consumerStream struct {
+	group   *group
 	link    *link // ends after the last event was handled
 	cancel  context.CancelFunc
 	wake    chan struct{}
 	decoded decodedDeliveries // only receive uses it
 
+	deferring sync.WaitGroup // the goroutines of the consumers
+
 	mu        sync.Mutex
 	out       []*datagrouppb.ConsumerRequest
 	consumers map[uint64]*remoteConsumer
-	calls     map[uint64]func(*datagrouppb.ConsumerReply)
+	calls     map[uint64]awaitedReply
 	lastID    uint64 // of a consumer or call
 	ended     bool
 	acked     uint64 // acks so far
 	synced    uint64 // acks that the leader is known to have
+
+	own           ownReplica
+	deferredBytes int // of the bodies in all deferredEvents
+}
+
+// awaitedReply belongs to a call that waits for its reply.
+type awaitedReply struct {
+	consumer *remoteConsumer // nil for a call about the whole stream
+	onReply  func(*datagrouppb.ConsumerReply)
 }
 
 func (g *group) openConsumers() (*consumerStream, error) {
@@ -54,10 +67,12 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	}
 
 	s := &consumerStream{
+		group:     g,
 		cancel:    cancel,
 		wake:      make(chan struct{}, 1),
 		consumers: make(map[uint64]*remoteConsumer),
-		calls:     make(map[uint64]func(*datagrouppb.ConsumerReply)),
+		calls:     make(map[uint64]awaitedReply),
+		own:       ownReplica{keepsUp: g.replica(hello.Epoch) != nil, failures: make(map[kernel.TopicID]*topicFailures)},
 	}
 	linked, unlink := context.WithCancel(context.Background())
 	s.link = c.newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
@@ -70,6 +85,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 		err := s.receive(stream)
 		c.cfg.Logger.Debug().Err(err).Stringer("location", g.loc).Msg("lost the stream to a leader; consumers join again")
 		cancel()
+		s.awaitDeferred()
 		s.end()
 		unlink()
 	}()
@@ -85,10 +101,11 @@ func (s *consumerStream) send(stream datagrouppb.Streams_ConsumeClient, c *Clien
 		if len(s.out) == 0 {
 			s.out = nil
 		}
+		keepsUp := s.own.keepsUp
 		s.mu.Unlock()
 
 		if n > 0 {
-			if stream.Send(&datagrouppb.ConsumerRequests{Process: c.process.Load(), Requests: requests}) != nil {
+			if stream.Send(&datagrouppb.ConsumerRequests{Process: c.process.Load(), Requests: requests, ReplicaKeepsUp: keepsUp}) != nil {
 				return // receive gets the cause
 			}
 			continue
@@ -123,7 +140,8 @@ func (s *consumerStream) start(req *datagrouppb.ConsumerRequest, onReply func(*d
 	r.Call = req.Call
 	if onReply != nil && !s.ended {
 		s.lastID++
-		r.CallId, s.calls[s.lastID] = s.lastID, onReply
+		r.CallId = s.lastID
+		s.calls[r.CallId] = awaitedReply{s.consumers[req.Consumer], onReply}
 	}
 }
 
@@ -196,13 +214,20 @@ func (s *consumerStream) receive(stream datagrouppb.Streams_ConsumeClient) error
 }
 
 func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
+	s.sample(e.GetDeliveries())
+
 	s.mu.Lock()
-	c, onReply := s.consumers[e.Consumer], s.calls[e.GetReply().GetCallId()]
+	call := s.calls[e.GetReply().GetCallId()]
 	delete(s.calls, e.GetReply().GetCallId())
+	c := cmp.Or(call.consumer, s.consumers[e.Consumer])
+	isDeferred := c != nil && c.deferEvent(e, call.onReply)
 	s.mu.Unlock()
 
-	if onReply != nil {
-		onReply(e.GetReply())
+	if isDeferred {
+		return nil
+	}
+	if call.onReply != nil {
+		call.onReply(e.GetReply())
 	} else if e, ok := e.Event.(*datagrouppb.ConsumerEvent_Paused); ok {
 		s.link.setPaused(e.Paused)
 		// setPaused has held back the acks and QoS 2 calls, so the leader can be told that none will follow.
@@ -217,14 +242,19 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 	if c == nil {
 		return nil
 	}
+	return c.handle(e, &s.decoded)
+}
 
+// handle passes an event without references to the consumer. It decodes deliveries into decoded.
+func (c *remoteConsumer) handle(e *datagrouppb.ConsumerEvent, decoded *decodedDeliveries) error {
+	s := c.stream
 	switch e := e.Event.(type) {
 	case *datagrouppb.ConsumerEvent_Deliveries:
-		batch, err := s.decoded.decode(e.Deliveries)
+		batch, err := decoded.decode(e.Deliveries)
 		if err != nil {
 			return err
 		}
-		c.deliver(batch)
+		s.group.client.deliveries.fromLeader.Add(uint64(c.deliver(batch)))
 	case *datagrouppb.ConsumerEvent_Ended:
 		c.end(e.Ended.Err())
 	case *datagrouppb.ConsumerEvent_Overdue:
@@ -265,7 +295,7 @@ func (s *consumerStream) end() {
 
 // join implements Group.Join at the stream's leader.
 func (s *consumerStream) join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
-	c := &remoteConsumer{stream: s, to: to, pool: req.Options.SharedPrefetch}
+	c := &remoteConsumer{stream: s, to: to, topic: req.Topic, isInbox: req.IsInbox(), pool: req.Options.SharedPrefetch}
 	c.qos2Methods.caller = c
 	s.mu.Lock()
 	if s.ended {

@@ -275,22 +275,30 @@ func decodeIDs(msg *datagrouppb.RecordIDs) (ids []kernel.RecordID) {
 
 // encodeDeliveries copies batch.
 func encodeDeliveries(batch []kernel.Delivery) *datagrouppb.Deliveries {
-	n, size := len(batch), 0
+	size := 0
 	for i := range batch {
 		size += batch[i].Record.WireSize()
 	}
 
+	msg := describeDeliveries(batch)
+	msg.Records = make([]byte, 0, size)
+	for i := range batch {
+		msg.Records = batch[i].Record.AppendWire(msg.Records)
+	}
+	return msg
+}
+
+// describeDeliveries returns all that a message says about batch, except for its records and offsets.
+func describeDeliveries(batch []kernel.Delivery) *datagrouppb.Deliveries {
+	n := len(batch)
 	ints := make([]int32, 3*n)
 	msg := &datagrouppb.Deliveries{
-		Records: make([]byte, 0,
-			size),
 		Partitions:  ints[:n],
 		Acquired:    ints[n : 2*n],
 		Failed:      ints[2*n:],
 		Redelivered: make([]bool, n),
 	}
 	for i, d := range batch {
-		msg.Records = d.Record.AppendWire(msg.Records)
 		msg.Partitions[i] = d.Partition
 		msg.Acquired[i] = d.Acquired
 		msg.Failed[i] = d.Failed
@@ -307,29 +315,41 @@ type decodedDeliveries struct {
 
 // decode returns deliveries that alias msg and are valid until the next call.
 func (d *decodedDeliveries) decode(msg *datagrouppb.Deliveries) (_ []kernel.Delivery, err error) {
+	if err := d.describe(msg); err != nil {
+		return nil, err
+	}
+
+	rest := msg.GetRecords()
+	for i := range d.views {
+		if rest, err = d.views[i].ReadWire(rest); err != nil {
+			return nil, err
+		}
+		d.batch[i].Offset = d.views[i].Offset
+	}
+	return d.batch, nil
+}
+
+var errMalformedDeliveries = kernel.NewError(kernel.CodeInternal, "malformed deliveries")
+
+// describe reverses describeDeliveries. The views and the offsets stay zero.
+func (d *decodedDeliveries) describe(msg *datagrouppb.Deliveries) error {
 	n := len(msg.GetPartitions())
 	if len(msg.GetAcquired()) != n || len(msg.GetFailed()) != n || len(msg.GetRedelivered()) != n {
-		return nil, kernel.NewError(kernel.CodeInternal, "malformed deliveries")
+		return errMalformedDeliveries
 	}
 
 	clear(d.views)
-	d.views, d.batch = slices.Grow(d.views[:0], n)[:n], d.batch[:0]
-	rest := msg.GetRecords()
+	d.views, d.batch = slices.Grow(d.views[:0], n)[:n], slices.Grow(d.batch[:0], n)
 	for i := range d.views {
-		v := &d.views[i]
-		if rest, err = v.ReadWire(rest); err != nil {
-			return nil, err
-		}
 		d.batch = append(d.batch, kernel.Delivery{
-			Record:      v,
+			Record:      &d.views[i],
 			Partition:   msg.Partitions[i],
-			Offset:      v.Offset,
 			Acquired:    msg.Acquired[i],
 			Failed:      msg.Failed[i],
 			Redelivered: msg.Redelivered[i],
 		})
 	}
-	return d.batch, nil
+	return nil
 }
 
 // callQoS2 calls the QoS 2 method of m that c describes.

@@ -81,6 +81,14 @@ type Targets struct {
 	placement atomic.Pointer[placement] // the Client's cache
 }
 
+// firstTopic returns the topic of the first partition, or zero if there is none. t may be nil.
+func (t *Targets) firstTopic() kernel.TopicID {
+	if t == nil || len(t.Partitions) == 0 {
+		return kernel.TopicID{}
+	}
+	return t.Partitions[0].Topic
+}
+
 // Append is one write. It has a Record, a Batch, or only Puts. An empty one only starts a commit.
 type Append struct {
 	// Targets may be nil if there are only Puts. A deleted partition counts as stored.

@@ -28,6 +28,9 @@ type remoteConsumer struct {
 	id          uint64
 	to          kernel.Receiver
 	replayStart []int64
+	topic       kernel.TopicID
+	isInbox     bool
+	slowReads   int // in a row; see noteRead. Only the goroutine of deferred uses it.
 
 	// Stop, Leave and Abandon, which consumer never calls concurrently, use these.
 	stopped, left bool
@@ -43,6 +46,7 @@ type remoteConsumer struct {
 	pool      *kernel.SharedPrefetch // nil = none
 	wanted    int                    // units that the leader waits for
 	lent      int                    // units that the leader has
+	deferred  deferredEvents
 }
 
 // Credit implements Consumer.
@@ -120,19 +124,34 @@ func (c *remoteConsumer) admits(batch []kernel.Delivery) bool {
 }
 
 // deliver passes as much of batch to the Receiver as its credit and flow control allow, and gives the rest back to the
-// leader.
-func (c *remoteConsumer) deliver(batch []kernel.Delivery) {
-	s := c.stream
-	s.mu.Lock()
-	n := min(len(batch), max(c.credit, 0))
-	if c.returning || c.closed {
-		n = 0
-	}
-	s.mu.Unlock()
+// leader. It returns the number of records that it has passed.
+func (c *remoteConsumer) deliver(batch []kernel.Delivery) int {
+	n := c.room(len(batch))
 	if n > 0 && !c.admits(batch[:n]) {
 		n = 0
 	}
 
+	for i := range batch[:n] {
+		batch[i].Remote = true
+	}
+	c.deliverFirst(batch, n)
+	return n
+}
+
+// room returns how many of n records the consumer has credit for.
+func (c *remoteConsumer) room(n int) int {
+	c.stream.mu.Lock()
+	defer c.stream.mu.Unlock()
+	if c.returning || c.closed {
+		return 0
+	}
+	return min(n, max(c.credit, 0))
+}
+
+// deliverFirst passes n deliveries of batch to the Receiver, and gives the rest back to the leader. It does not read the
+// records of the rest.
+func (c *remoteConsumer) deliverFirst(batch []kernel.Delivery, n int) {
+	s := c.stream
 	s.mu.Lock()
 	c.credit -= n
 	if c.pool != nil {
@@ -189,6 +208,7 @@ func (c *remoteConsumer) close() bool {
 	c.stream.mu.Lock()
 	first, pool := !c.closed, c.pool
 	c.closed = true
+	c.deferred.hurryUp()
 	c.stream.mu.Unlock()
 	if pool != nil {
 		pool.Forget(c)
@@ -274,7 +294,7 @@ func (c *remoteConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready
 	s := c.stream
 	call := &datagrouppb.ConsumerRequest{Consumer: c.id, Call: &datagrouppb.ConsumerRequest_Acquire{Acquire: uint32(max)}}
 	return s.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error {
-		batch, err := s.decoded.decode(reply.Deliveries)
+		batch, err := new(decodedDeliveries).decode(reply.Deliveries)
 		if err != nil {
 			return err
 		}
@@ -312,7 +332,7 @@ func (c *remoteConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool
 		Call:     &datagrouppb.ConsumerRequest_Read{Read: encodeIDs([]kernel.RecordID{r})},
 	}
 	err = c.stream.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error {
-		batch, err := c.stream.decoded.decode(reply.Deliveries)
+		batch, err := new(decodedDeliveries).decode(reply.Deliveries)
 		ok = len(batch) > 0
 		if ok {
 			fn(batch[0].Record)

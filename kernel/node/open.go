@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/tier"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -71,6 +72,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	unit := datadir.LogUnit(fsys, dir)
 	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
 	n.cache.LimitReaders(n.cfg.ReaderBytes)
+	n.Packer = pack.New(n.cfg.Compression, n.PeersKnowPacks)
 	n.bucket = n.openBucket()
 	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{
 		FileSize:  unit,

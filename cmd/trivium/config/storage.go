@@ -8,14 +8,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/storage/pack"
 )
 
-// Storage configures segment files and their integrity checks.
+// Storage configures compression, segment files and their integrity checks.
 type Storage struct {
+	Compression    string        `key:"compression" default:"auto" choice:"auto|off|lz4|zstd" about:"how this node compresses publishes for the log, the segments and the links between nodes; auto = zstd while it takes little CPU time and LZ4 beyond that, or LZ4 on a single node"`
 	ScrubInterval  time.Duration `key:"scrub_interval" advanced:"true" default:"168h" min:"0s" about:"interval between integrity checks that read all segment files; 0 = never"`
 	ScrubRate      Bytes         `key:"scrub_rate" advanced:"true" default:"4MiB" min:"64KiB" about:"read limit for integrity checks of segment files, in bytes per second"`
 	DiscardCorrupt bool          `key:"discard_corrupt" advanced:"true" default:"false" about:"let a single node give up messages that fail their checksum without trivium accept-loss; never after an I/O error or for a missing file"`
-	FlushSize      Bytes         `key:"flush_size" advanced:"true" default:"0" min:"0" max:"64MiB" about:"size of the log after which a data group writes a segment file and a checkpoint; 0 = 1/16 of the volume, from 32MiB to 64MiB"`
+	FlushSize      Bytes         `key:"flush_size" advanced:"true" default:"0" min:"0" max:"64MiB" about:"size of the log, before compression, after which a data group writes a segment file and a checkpoint; 0 = 1/16 of the volume, from 32MiB to 64MiB"`
 }
 
 // Retention limits how many acknowledged messages are kept for replay.
@@ -50,6 +52,7 @@ func (c *Config) Limits() broker.Limits {
 		},
 		Transactions: transaction.Limits{Timeout: c.Kafka.MaxTransactionTimeout, Expiry: c.Kafka.TransactionalIDExpiry},
 
+		Compression:     pack.Effort(c.Storage.Compression),
 		OffsetRetention: c.Kafka.OffsetsRetention,
 	}
 }

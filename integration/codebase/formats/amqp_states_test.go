@@ -106,9 +106,17 @@ func acknowledgements(queueType string) state {
 // longestWindow is the limit of x-deduplication-window.
 const longestWindow = 10 * 365 * 24 * time.Hour
 
+// packedBody is large enough for a single node to pack it, in two chunks.
+var packedBody = strings.Repeat("a reading ", 120_000)
+
 var amqpStates = []state{
 	acknowledgements("classic"),
 	acknowledgements("quorum"),
+	{"packed batches", version.V3, func(c *clients) {
+		c.declare("packed", nil, packedBody, "small")
+	}, func(c *clients) {
+		c.queue("packed").has(packedBody, "small")
+	}},
 	{"properties and priorities", version.V1, func(c *clients) {
 		q := c.declare("priority", amqp.Table{"x-max-priority": 5}, "low")
 		c.declare("expiring", amqp.Table{"x-message-ttl": 3600 * 1000}, "gives the checkpoint a time index")

@@ -263,20 +263,24 @@ func hashVariedBatches(t *testing.T, used *record.Filter, codec kgo.CompressionC
 // Replicas compress their segments themselves, and must get the same bytes whatever their release and
 // their processor.
 func TestFormatOfCompressedSegments(t *testing.T) {
-	Golden(t, "blocks", func(version.Number) map[string][]byte {
+	Golden(t, "blocks", func(v version.Number) map[string][]byte {
 		samples := map[string][]byte{}
 		for _, records := range []int{1, 30, 2000} { // per batch
 			for _, noise := range []int{0, 40, 400} { // random bytes per record
-				sum := sha256.Sum256(sampleSegment(t, records, noise))
+				sum := sha256.Sum256(sampleSegment(t, records, noise, false))
 				samples[fmt.Sprintf("SHA-256 with batches of %d records and %d random bytes", records, noise)] = sum[:]
 			}
+		}
+		if v >= version.V3 {
+			sum := sha256.Sum256(sampleSegment(t, 6000, 80, true))
+			samples["SHA-256 with a batch that compaction has packed again"] = sum[:]
 		}
 		return samples
 	})
 }
 
-// sampleSegment returns a segment with 6,000 readings.
-func sampleSegment(t *testing.T, perBatch, noise int) []byte {
+// sampleSegment returns a segment with 6,000 readings. If repacks is set, they are padded, and written as by a compaction.
+func sampleSegment(t *testing.T, perBatch, noise int, repacks bool) []byte {
 	name := filepath.Join(t.TempDir(), "segment")
 	file, err := vfs.OS().Create(name)
 	harness.Must(t, err)
@@ -293,11 +297,18 @@ func sampleSegment(t *testing.T, perBatch, noise int) []byte {
 			for range noise / 8 {
 				value = binary.BigEndian.AppendUint64(value, random.Uint64())
 			}
+			if repacks {
+				value = append(value, make([]byte, 1<<10)...)
+			}
 			b.Append(&record.Record{Value: value, Timestamp: int64(i)})
 		}
 
 		batch := b.Finish(nil)
-		harness.Must(t, w.Append(batch, nil))
+		if repacks {
+			harness.Must(t, w.Repack(batch))
+		} else {
+			harness.Must(t, w.Append(batch, nil))
+		}
 		entries = append(entries, segment.Entry{
 			Base:      int64(base),
 			Length:    int32(len(batch)),
@@ -315,7 +326,7 @@ func sampleSegment(t *testing.T, perBatch, noise int) []byte {
 	_, _, err = w.Finish()
 	harness.Must(t, errors.Join(err, file.Close()))
 
-	if noise == 0 && w.Saved() == 0 {
+	if (noise == 0 || repacks) && w.Saved() == 0 {
 		t.Errorf("batches of %d records: the segment is not compressed", perBatch)
 	}
 

@@ -23,6 +23,8 @@ const (
 	largeBody      = 512 << 10
 	linkedMessages = 136 // more than a file of the write-ahead log
 	remoteMessages = 6
+
+	uncompressed = "--storage-compression=off"
 )
 
 func largeMessage(i int) []byte { return bytes.Repeat([]byte{byte(i + 1)}, largeBody) }
@@ -50,7 +52,7 @@ func checkLarge(t *testing.T, b *harness.Broker, messages int) {
 }
 
 func writeLinkedFixture(t *testing.T) {
-	b := harness.Start(t)
+	b := harness.Start(t, uncompressed)
 	writeLarge(t, b, linkedMessages)
 	backUp(t, b) // waits for the flush
 	b.Kill()
@@ -77,7 +79,7 @@ func tieredArguments(s3 *s3server.Server) []string {
 // writeTieredFixture stores a directory whose segments are only in a bucket, and that bucket, which also has a backup.
 func writeTieredFixture(t *testing.T) {
 	s3 := s3server.Start(t)
-	b := harness.Start(t, tieredArguments(s3)...)
+	b := harness.Start(t, append(tieredArguments(s3), uncompressed)...)
 
 	writeLarge(t, b, remoteMessages)
 	wait.Above(wait.Within(t, 6*harness.Timeout), "a segment is only in the bucket", 0, func() int {

@@ -76,6 +76,13 @@ var (
 	descMerges      = desc("log_merges_total", "Segment compactions.", "data_group")
 	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "data_group")
 
+	descBeforePacking = desc("compression_input_bytes_total",
+		"Bytes of the records that this node has logged as a leader, or forwarded to one, before compression.", "path")
+	descAfterPacking = desc("compression_output_bytes_total", "The same bytes after compression.", "path")
+	descPackFaults   = desc("compression_faults_total", "Batches that stay uncompressed because their compressed form failed its check.")
+	descRemote       = desc("remote_deliveries_total",
+		"Deliveries to this node's consumers from leaders on other nodes, by where the message was read.", "source")
+
 	descForgotten = desc("producers_forgotten_total",
 		"Idle producers that a partition forgot early because their tenant was short of memory.", "data_group")
 )
@@ -118,9 +125,28 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	s.collectOpenTransactions(ch)
+	s.collectSavedBytes(ch)
 	for label, store := range s.stores() {
 		collectStore(ch, label, store.Metrics())
 	}
+}
+
+// collectSavedBytes reports what compression and deliveries from this node's replicas have saved.
+func (s *Service) collectSavedBytes(ch chan<- prometheus.Metric) {
+	count := func(d *prometheus.Desc, value uint64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
+	}
+
+	packer := s.cfg.Node.Packer
+	count(descBeforePacking, packer.Logged.Before.Load(), "log")
+	count(descAfterPacking, packer.Logged.After.Load(), "log")
+	count(descBeforePacking, packer.Forwarded.Before.Load(), "forward")
+	count(descAfterPacking, packer.Forwarded.After.Load(), "forward")
+	count(descPackFaults, packer.Faults())
+
+	fromReplica, fromLeader := s.cfg.Groups.RemoteDeliveries()
+	count(descRemote, fromReplica, "replica")
+	count(descRemote, fromLeader, "leader")
 }
 
 // ledGauges returns the gauges that depend on the groups that this node leads.

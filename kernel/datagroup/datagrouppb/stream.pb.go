@@ -138,7 +138,7 @@ func (x QoS2Call_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QoS2Call_Kind.Descriptor instead.
 func (QoS2Call_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12, 0}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14, 0}
 }
 
 type AwaitRejoinsRequest struct {
@@ -224,7 +224,11 @@ type AppendBatch struct {
 	Floor uint64 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
 	// process is the process that made the first of the appends, or 0. If it has ended, the leader applies
 	// none of them and ends the stream.
-	Process       uint32 `protobuf:"varint,5,opt,name=process,proto3" json:"process,omitempty"`
+	Process uint32 `protobuf:"varint,5,opt,name=process,proto3" json:"process,omitempty"`
+	// packs, since cluster version 3, hold further appends. order then has pairs of a source and a count, which together list
+	// all appends: the next so many of that source follow. The source 0 is appends, and the source N is pack N - 1.
+	Packs         []*AppendPack `protobuf:"bytes,6,rep,name=packs,proto3" json:"packs,omitempty"`
+	Order         []uint32      `protobuf:"varint,7,rep,packed,name=order,proto3" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -294,6 +298,73 @@ func (x *AppendBatch) GetProcess() uint32 {
 	return 0
 }
 
+func (x *AppendBatch) GetPacks() []*AppendPack {
+	if x != nil {
+		return x.Packs
+	}
+	return nil
+}
+
+func (x *AppendBatch) GetOrder() []uint32 {
+	if x != nil {
+		return x.Order
+	}
+	return nil
+}
+
+// AppendPack is a compressed AppendBatch that has only appends; see package pack.
+type AppendPack struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	Size          uint32                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"` // before compression
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AppendPack) Reset() {
+	*x = AppendPack{}
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AppendPack) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AppendPack) ProtoMessage() {}
+
+func (x *AppendPack) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AppendPack.ProtoReflect.Descriptor instead.
+func (*AppendPack) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AppendPack) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *AppendPack) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 type Append struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// slot names a set of targets on this stream; 0 means none. If targets is set, it replaces the
@@ -316,7 +387,7 @@ type Append struct {
 
 func (x *Append) Reset() {
 	*x = Append{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +399,7 @@ func (x *Append) String() string {
 func (*Append) ProtoMessage() {}
 
 func (x *Append) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +412,7 @@ func (x *Append) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Append.ProtoReflect.Descriptor instead.
 func (*Append) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{2}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Append) GetSlot() uint32 {
@@ -440,7 +511,7 @@ type Targets struct {
 
 func (x *Targets) Reset() {
 	*x = Targets{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +523,7 @@ func (x *Targets) String() string {
 func (*Targets) ProtoMessage() {}
 
 func (x *Targets) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +536,7 @@ func (x *Targets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Targets.ProtoReflect.Descriptor instead.
 func (*Targets) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{3}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Targets) GetTopics() [][]byte {
@@ -514,7 +585,7 @@ type IdempotencyKey struct {
 
 func (x *IdempotencyKey) Reset() {
 	*x = IdempotencyKey{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +597,7 @@ func (x *IdempotencyKey) String() string {
 func (*IdempotencyKey) ProtoMessage() {}
 
 func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +610,7 @@ func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyKey.ProtoReflect.Descriptor instead.
 func (*IdempotencyKey) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{4}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *IdempotencyKey) GetSession() []byte {
@@ -622,7 +693,7 @@ type AppendPut struct {
 
 func (x *AppendPut) Reset() {
 	*x = AppendPut{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +705,7 @@ func (x *AppendPut) String() string {
 func (*AppendPut) ProtoMessage() {}
 
 func (x *AppendPut) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +718,7 @@ func (x *AppendPut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendPut.ProtoReflect.Descriptor instead.
 func (*AppendPut) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{5}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AppendPut) GetKey() []byte {
@@ -673,7 +744,7 @@ type AppendOutcomes struct {
 
 func (x *AppendOutcomes) Reset() {
 	*x = AppendOutcomes{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +756,7 @@ func (x *AppendOutcomes) String() string {
 func (*AppendOutcomes) ProtoMessage() {}
 
 func (x *AppendOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +769,7 @@ func (x *AppendOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendOutcomes.ProtoReflect.Descriptor instead.
 func (*AppendOutcomes) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{6}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AppendOutcomes) GetRuns() []*AppendRun {
@@ -722,7 +793,7 @@ type AppendRun struct {
 
 func (x *AppendRun) Reset() {
 	*x = AppendRun{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -734,7 +805,7 @@ func (x *AppendRun) String() string {
 func (*AppendRun) ProtoMessage() {}
 
 func (x *AppendRun) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -747,7 +818,7 @@ func (x *AppendRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendRun.ProtoReflect.Descriptor instead.
 func (*AppendRun) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{7}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AppendRun) GetFirst() uint64 {
@@ -788,17 +859,18 @@ func (x *AppendRun) GetUnmatched() bool {
 type ConsumerRequests struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// client identifies the node's datagroup.Client. A new stream replaces its previous one.
-	Client        uint64             `protobuf:"fixed64,1,opt,name=client,proto3" json:"client,omitempty"`
-	Process       uint32             `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // the stream ends with this process
-	Requests      []*ConsumerRequest `protobuf:"bytes,3,rep,name=requests,proto3" json:"requests,omitempty"`
-	Stream        uint64             `protobuf:"varint,4,opt,name=stream,proto3" json:"stream,omitempty"` // in the first message; the client numbers its streams from 1
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Client         uint64             `protobuf:"fixed64,1,opt,name=client,proto3" json:"client,omitempty"`
+	Process        uint32             `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // the stream ends with this process
+	Requests       []*ConsumerRequest `protobuf:"bytes,3,rep,name=requests,proto3" json:"requests,omitempty"`
+	Stream         uint64             `protobuf:"varint,4,opt,name=stream,proto3" json:"stream,omitempty"`                                         // in the first message; the client numbers its streams from 1
+	ReplicaKeepsUp bool               `protobuf:"varint,5,opt,name=replica_keeps_up,json=replicaKeepsUp,proto3" json:"replica_keeps_up,omitempty"` // since cluster version 3: the client wants references; see Deliveries
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ConsumerRequests) Reset() {
 	*x = ConsumerRequests{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +882,7 @@ func (x *ConsumerRequests) String() string {
 func (*ConsumerRequests) ProtoMessage() {}
 
 func (x *ConsumerRequests) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +895,7 @@ func (x *ConsumerRequests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerRequests.ProtoReflect.Descriptor instead.
 func (*ConsumerRequests) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{8}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ConsumerRequests) GetClient() uint64 {
@@ -854,10 +926,17 @@ func (x *ConsumerRequests) GetStream() uint64 {
 	return 0
 }
 
+func (x *ConsumerRequests) GetReplicaKeepsUp() bool {
+	if x != nil {
+		return x.ReplicaKeepsUp
+	}
+	return false
+}
+
 // ConsumerRequest applies its acks, QoS 2 calls and credit, and then starts its call.
 type ConsumerRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync, sync_acks and paused
+	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync, sync_acks, paused and bodies
 	Acks     []*ConsumerAck         `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
 	Qos2     []*QoS2Call            `protobuf:"bytes,3,rep,name=qos2,proto3" json:"qos2,omitempty"`
 	Credit   int64                  `protobuf:"zigzag64,4,opt,name=credit,proto3" json:"credit,omitempty"`
@@ -873,6 +952,7 @@ type ConsumerRequest struct {
 	//	*ConsumerRequest_Read
 	//	*ConsumerRequest_Action
 	//	*ConsumerRequest_Recall
+	//	*ConsumerRequest_Bodies
 	Call          isConsumerRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -880,7 +960,7 @@ type ConsumerRequest struct {
 
 func (x *ConsumerRequest) Reset() {
 	*x = ConsumerRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +972,7 @@ func (x *ConsumerRequest) String() string {
 func (*ConsumerRequest) ProtoMessage() {}
 
 func (x *ConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +985,7 @@ func (x *ConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{9}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConsumerRequest) GetConsumer() uint64 {
@@ -1027,6 +1107,15 @@ func (x *ConsumerRequest) GetRecall() *kernelpb.Empty {
 	return nil
 }
 
+func (x *ConsumerRequest) GetBodies() *BodiesWanted {
+	if x != nil {
+		if x, ok := x.Call.(*ConsumerRequest_Bodies); ok {
+			return x.Bodies
+		}
+	}
+	return nil
+}
+
 type isConsumerRequest_Call interface {
 	isConsumerRequest_Call()
 }
@@ -1060,6 +1149,10 @@ type ConsumerRequest_Recall struct {
 	Recall *kernelpb.Empty `protobuf:"bytes,13,opt,name=recall,proto3,oneof"`
 }
 
+type ConsumerRequest_Bodies struct {
+	Bodies *BodiesWanted `protobuf:"bytes,16,opt,name=bodies,proto3,oneof"` // since cluster version 3
+}
+
 func (*ConsumerRequest_Join) isConsumerRequest_Call() {}
 
 func (*ConsumerRequest_Acquire) isConsumerRequest_Call() {}
@@ -1074,6 +1167,61 @@ func (*ConsumerRequest_Action) isConsumerRequest_Call() {}
 
 func (*ConsumerRequest_Recall) isConsumerRequest_Call() {}
 
+func (*ConsumerRequest_Bodies) isConsumerRequest_Call() {}
+
+// BodiesWanted says that the client cannot use references to the records of a topic for a while.
+type BodiesWanted struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Millis        uint32                 `protobuf:"varint,2,opt,name=millis,proto3" json:"millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BodiesWanted) Reset() {
+	*x = BodiesWanted{}
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BodiesWanted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BodiesWanted) ProtoMessage() {}
+
+func (x *BodiesWanted) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BodiesWanted.ProtoReflect.Descriptor instead.
+func (*BodiesWanted) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *BodiesWanted) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *BodiesWanted) GetMillis() uint32 {
+	if x != nil {
+		return x.Millis
+	}
+	return 0
+}
+
 type ConsumerAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       uint32                 `protobuf:"varint,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
@@ -1087,7 +1235,7 @@ type ConsumerAck struct {
 
 func (x *ConsumerAck) Reset() {
 	*x = ConsumerAck{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1099,7 +1247,7 @@ func (x *ConsumerAck) String() string {
 func (*ConsumerAck) ProtoMessage() {}
 
 func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1112,7 +1260,7 @@ func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAck.ProtoReflect.Descriptor instead.
 func (*ConsumerAck) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{10}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ConsumerAck) GetOutcome() uint32 {
@@ -1159,7 +1307,7 @@ type ConsumerAcks struct {
 
 func (x *ConsumerAcks) Reset() {
 	*x = ConsumerAcks{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1319,7 @@ func (x *ConsumerAcks) String() string {
 func (*ConsumerAcks) ProtoMessage() {}
 
 func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1332,7 @@ func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAcks.ProtoReflect.Descriptor instead.
 func (*ConsumerAcks) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{11}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConsumerAcks) GetAcks() []*ConsumerAck {
@@ -1207,7 +1355,7 @@ type QoS2Call struct {
 
 func (x *QoS2Call) Reset() {
 	*x = QoS2Call{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1367,7 @@ func (x *QoS2Call) String() string {
 func (*QoS2Call) ProtoMessage() {}
 
 func (x *QoS2Call) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1380,7 @@ func (x *QoS2Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QoS2Call.ProtoReflect.Descriptor instead.
 func (*QoS2Call) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *QoS2Call) GetKind() QoS2Call_Kind {
@@ -1280,7 +1428,7 @@ type RecordIDs struct {
 
 func (x *RecordIDs) Reset() {
 	*x = RecordIDs{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1292,7 +1440,7 @@ func (x *RecordIDs) String() string {
 func (*RecordIDs) ProtoMessage() {}
 
 func (x *RecordIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,7 +1453,7 @@ func (x *RecordIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordIDs.ProtoReflect.Descriptor instead.
 func (*RecordIDs) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecordIDs) GetPartitions() []int32 {
@@ -1355,7 +1503,7 @@ type ConsumerJoin struct {
 
 func (x *ConsumerJoin) Reset() {
 	*x = ConsumerJoin{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1515,7 @@ func (x *ConsumerJoin) String() string {
 func (*ConsumerJoin) ProtoMessage() {}
 
 func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1528,7 @@ func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerJoin.ProtoReflect.Descriptor instead.
 func (*ConsumerJoin) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConsumerJoin) GetTopic() []byte {
@@ -1570,7 +1718,7 @@ type ConsumerReplay struct {
 
 func (x *ConsumerReplay) Reset() {
 	*x = ConsumerReplay{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1730,7 @@ func (x *ConsumerReplay) String() string {
 func (*ConsumerReplay) ProtoMessage() {}
 
 func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1743,7 @@ func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerReplay.ProtoReflect.Descriptor instead.
 func (*ConsumerReplay) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsumerReplay) GetFrom() *kernelpb.Position {
@@ -1637,7 +1785,7 @@ type ConsumerEvents struct {
 
 func (x *ConsumerEvents) Reset() {
 	*x = ConsumerEvents{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1797,7 @@ func (x *ConsumerEvents) String() string {
 func (*ConsumerEvents) ProtoMessage() {}
 
 func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1810,7 @@ func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEvents.ProtoReflect.Descriptor instead.
 func (*ConsumerEvents) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ConsumerEvents) GetEvents() []*ConsumerEvent {
@@ -1707,7 +1855,7 @@ type ConsumerEvent struct {
 
 func (x *ConsumerEvent) Reset() {
 	*x = ConsumerEvent{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1719,7 +1867,7 @@ func (x *ConsumerEvent) String() string {
 func (*ConsumerEvent) ProtoMessage() {}
 
 func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1732,7 +1880,7 @@ func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEvent.ProtoReflect.Descriptor instead.
 func (*ConsumerEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConsumerEvent) GetConsumer() uint64 {
@@ -1903,7 +2051,7 @@ type ConsumerReply struct {
 
 func (x *ConsumerReply) Reset() {
 	*x = ConsumerReply{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2063,7 @@ func (x *ConsumerReply) String() string {
 func (*ConsumerReply) ProtoMessage() {}
 
 func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2076,7 @@ func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerReply.ProtoReflect.Descriptor instead.
 func (*ConsumerReply) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{18}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConsumerReply) GetCallId() uint64 {
@@ -1984,17 +2132,25 @@ type Deliveries struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Records []byte                 `protobuf:"bytes,1,opt,name=records,proto3" json:"records,omitempty"` // in the wire form of record.View
 	// One per record.
-	Partitions    []int32 `protobuf:"varint,2,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
-	Acquired      []int32 `protobuf:"varint,3,rep,packed,name=acquired,proto3" json:"acquired,omitempty"`
-	Failed        []int32 `protobuf:"varint,4,rep,packed,name=failed,proto3" json:"failed,omitempty"`
-	Redelivered   []bool  `protobuf:"varint,5,rep,packed,name=redelivered,proto3" json:"redelivered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Partitions  []int32 `protobuf:"varint,2,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
+	Acquired    []int32 `protobuf:"varint,3,rep,packed,name=acquired,proto3" json:"acquired,omitempty"`
+	Failed      []int32 `protobuf:"varint,4,rep,packed,name=failed,proto3" json:"failed,omitempty"`
+	Redelivered []bool  `protobuf:"varint,5,rep,packed,name=redelivered,proto3" json:"redelivered,omitempty"`
+	// The other fields exist since cluster version 3.
+	// offset_steps replaces records by references, which the client reads from its own replica. Each is the offset of a record,
+	// less that of the one before it.
+	OffsetSteps     []int64 `protobuf:"zigzag64,6,rep,packed,name=offset_steps,json=offsetSteps,proto3" json:"offset_steps,omitempty"`
+	ReferencedBytes uint64  `protobuf:"varint,7,opt,name=referenced_bytes,json=referencedBytes,proto3" json:"referenced_bytes,omitempty"` // of their keys and values
+	// If tolerance_micros is not 0, a replica that keeps up has the log up to the index commit within that time.
+	Commit          uint64 `protobuf:"varint,8,opt,name=commit,proto3" json:"commit,omitempty"`
+	ToleranceMicros uint32 `protobuf:"varint,9,opt,name=tolerance_micros,json=toleranceMicros,proto3" json:"tolerance_micros,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2006,7 +2162,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2019,7 +2175,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Deliveries) GetRecords() []byte {
@@ -2057,6 +2213,34 @@ func (x *Deliveries) GetRedelivered() []bool {
 	return nil
 }
 
+func (x *Deliveries) GetOffsetSteps() []int64 {
+	if x != nil {
+		return x.OffsetSteps
+	}
+	return nil
+}
+
+func (x *Deliveries) GetReferencedBytes() uint64 {
+	if x != nil {
+		return x.ReferencedBytes
+	}
+	return 0
+}
+
+func (x *Deliveries) GetCommit() uint64 {
+	if x != nil {
+		return x.Commit
+	}
+	return 0
+}
+
+func (x *Deliveries) GetToleranceMicros() uint32 {
+	if x != nil {
+		return x.ToleranceMicros
+	}
+	return 0
+}
+
 type QoS2Outcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          QoS2Call_Kind          `protobuf:"varint,1,opt,name=kind,proto3,enum=trivium.datagroup.QoS2Call_Kind" json:"kind,omitempty"` // BIND or ACCEPT
@@ -2068,7 +2252,7 @@ type QoS2Outcome struct {
 
 func (x *QoS2Outcome) Reset() {
 	*x = QoS2Outcome{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2264,7 @@ func (x *QoS2Outcome) String() string {
 func (*QoS2Outcome) ProtoMessage() {}
 
 func (x *QoS2Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2277,7 @@ func (x *QoS2Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QoS2Outcome.ProtoReflect.Descriptor instead.
 func (*QoS2Outcome) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *QoS2Outcome) GetKind() QoS2Call_Kind {
@@ -2127,13 +2311,19 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"data_group\x18\x01 \x01(\rR\tdataGroup\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x06R\x06leader\x12\x16\n" +
 	"\x06stream\x18\x03 \x01(\x04R\x06stream\x12\x18\n" +
-	"\aprocess\x18\x04 \x01(\rR\aprocess\"\xa0\x01\n" +
+	"\aprocess\x18\x04 \x01(\rR\aprocess\"\xeb\x01\n" +
 	"\vAppendBatch\x123\n" +
 	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\x06R\x06client\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
-	"\aprocess\x18\x05 \x01(\rR\aprocess\"\xac\x03\n" +
+	"\aprocess\x18\x05 \x01(\rR\aprocess\x123\n" +
+	"\x05packs\x18\x06 \x03(\v2\x1d.trivium.datagroup.AppendPackR\x05packs\x12\x14\n" +
+	"\x05order\x18\a \x03(\rR\x05order\"4\n" +
+	"\n" +
+	"AppendPack\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\rR\x04size\"\xac\x03\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
 	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +
@@ -2175,12 +2365,13 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x12R\x06offset\x12+\n" +
 	"\x05error\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x1c\n" +
-	"\tunmatched\x18\x05 \x01(\bR\tunmatched\"\x9c\x01\n" +
+	"\tunmatched\x18\x05 \x01(\bR\tunmatched\"\xc6\x01\n" +
 	"\x10ConsumerRequests\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\x06R\x06client\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\rR\aprocess\x12>\n" +
 	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\x12\x16\n" +
-	"\x06stream\x18\x04 \x01(\x04R\x06stream\"\x83\x05\n" +
+	"\x06stream\x18\x04 \x01(\x04R\x06stream\x12(\n" +
+	"\x10replica_keeps_up\x18\x05 \x01(\bR\x0ereplicaKeepsUp\"\xbe\x05\n" +
 	"\x0fConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x122\n" +
 	"\x04acks\x18\x02 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\x12/\n" +
@@ -2196,9 +2387,13 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	" \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\treacquire\x122\n" +
 	"\x04read\x18\v \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\x04read\x12;\n" +
 	"\x06action\x18\f \x01(\x0e2!.trivium.datagroup.ConsumerActionH\x00R\x06action\x12/\n" +
-	"\x06recall\x18\r \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x06recallB\x06\n" +
+	"\x06recall\x18\r \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x06recall\x129\n" +
+	"\x06bodies\x18\x10 \x01(\v2\x1f.trivium.datagroup.BodiesWantedH\x00R\x06bodiesB\x06\n" +
 	"\x04callB\v\n" +
-	"\t_capacity\"\x81\x01\n" +
+	"\t_capacity\"<\n" +
+	"\fBodiesWanted\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x16\n" +
+	"\x06millis\x18\x02 \x01(\rR\x06millis\"\x81\x01\n" +
 	"\vConsumerAck\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
@@ -2293,7 +2488,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05ready\x18\x04 \x01(\x03R\x05ready\x12\x12\n" +
 	"\x04held\x18\x05 \x03(\bR\x04held\x120\n" +
 	"\x04lost\x18\x06 \x01(\v2\x1c.trivium.datagroup.RecordIDsR\x04lost\x12!\n" +
-	"\freplay_start\x18\a \x03(\x03R\vreplayStart\"\x9c\x01\n" +
+	"\freplay_start\x18\a \x03(\x03R\vreplayStart\"\xad\x02\n" +
 	"\n" +
 	"Deliveries\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\fR\arecords\x12\x1e\n" +
@@ -2302,7 +2497,11 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"partitions\x12\x1a\n" +
 	"\bacquired\x18\x03 \x03(\x05R\bacquired\x12\x16\n" +
 	"\x06failed\x18\x04 \x03(\x05R\x06failed\x12 \n" +
-	"\vredelivered\x18\x05 \x03(\bR\vredelivered\"\x8f\x01\n" +
+	"\vredelivered\x18\x05 \x03(\bR\vredelivered\x12!\n" +
+	"\foffset_steps\x18\x06 \x03(\x12R\voffsetSteps\x12)\n" +
+	"\x10referenced_bytes\x18\a \x01(\x04R\x0freferencedBytes\x12\x16\n" +
+	"\x06commit\x18\b \x01(\x04R\x06commit\x12)\n" +
+	"\x10tolerance_micros\x18\t \x01(\rR\x0ftoleranceMicros\"\x8f\x01\n" +
 	"\vQoS2Outcome\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .trivium.datagroup.QoS2Call.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -2335,78 +2534,82 @@ func file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP() []byte {
 }
 
 var file_kernel_datagroup_datagrouppb_stream_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
 	(ConsumerAction)(0),         // 0: trivium.datagroup.ConsumerAction
 	(QoS2Call_Kind)(0),          // 1: trivium.datagroup.QoS2Call.Kind
 	(*AwaitRejoinsRequest)(nil), // 2: trivium.datagroup.AwaitRejoinsRequest
 	(*AppendBatch)(nil),         // 3: trivium.datagroup.AppendBatch
-	(*Append)(nil),              // 4: trivium.datagroup.Append
-	(*Targets)(nil),             // 5: trivium.datagroup.Targets
-	(*IdempotencyKey)(nil),      // 6: trivium.datagroup.IdempotencyKey
-	(*AppendPut)(nil),           // 7: trivium.datagroup.AppendPut
-	(*AppendOutcomes)(nil),      // 8: trivium.datagroup.AppendOutcomes
-	(*AppendRun)(nil),           // 9: trivium.datagroup.AppendRun
-	(*ConsumerRequests)(nil),    // 10: trivium.datagroup.ConsumerRequests
-	(*ConsumerRequest)(nil),     // 11: trivium.datagroup.ConsumerRequest
-	(*ConsumerAck)(nil),         // 12: trivium.datagroup.ConsumerAck
-	(*ConsumerAcks)(nil),        // 13: trivium.datagroup.ConsumerAcks
-	(*QoS2Call)(nil),            // 14: trivium.datagroup.QoS2Call
-	(*RecordIDs)(nil),           // 15: trivium.datagroup.RecordIDs
-	(*ConsumerJoin)(nil),        // 16: trivium.datagroup.ConsumerJoin
-	(*ConsumerReplay)(nil),      // 17: trivium.datagroup.ConsumerReplay
-	(*ConsumerEvents)(nil),      // 18: trivium.datagroup.ConsumerEvents
-	(*ConsumerEvent)(nil),       // 19: trivium.datagroup.ConsumerEvent
-	(*ConsumerReply)(nil),       // 20: trivium.datagroup.ConsumerReply
-	(*Deliveries)(nil),          // 21: trivium.datagroup.Deliveries
-	(*QoS2Outcome)(nil),         // 22: trivium.datagroup.QoS2Outcome
-	(*kernelpb.Error)(nil),      // 23: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),      // 24: trivium.kernel.Empty
-	(*kernelpb.Position)(nil),   // 25: trivium.kernel.Position
+	(*AppendPack)(nil),          // 4: trivium.datagroup.AppendPack
+	(*Append)(nil),              // 5: trivium.datagroup.Append
+	(*Targets)(nil),             // 6: trivium.datagroup.Targets
+	(*IdempotencyKey)(nil),      // 7: trivium.datagroup.IdempotencyKey
+	(*AppendPut)(nil),           // 8: trivium.datagroup.AppendPut
+	(*AppendOutcomes)(nil),      // 9: trivium.datagroup.AppendOutcomes
+	(*AppendRun)(nil),           // 10: trivium.datagroup.AppendRun
+	(*ConsumerRequests)(nil),    // 11: trivium.datagroup.ConsumerRequests
+	(*ConsumerRequest)(nil),     // 12: trivium.datagroup.ConsumerRequest
+	(*BodiesWanted)(nil),        // 13: trivium.datagroup.BodiesWanted
+	(*ConsumerAck)(nil),         // 14: trivium.datagroup.ConsumerAck
+	(*ConsumerAcks)(nil),        // 15: trivium.datagroup.ConsumerAcks
+	(*QoS2Call)(nil),            // 16: trivium.datagroup.QoS2Call
+	(*RecordIDs)(nil),           // 17: trivium.datagroup.RecordIDs
+	(*ConsumerJoin)(nil),        // 18: trivium.datagroup.ConsumerJoin
+	(*ConsumerReplay)(nil),      // 19: trivium.datagroup.ConsumerReplay
+	(*ConsumerEvents)(nil),      // 20: trivium.datagroup.ConsumerEvents
+	(*ConsumerEvent)(nil),       // 21: trivium.datagroup.ConsumerEvent
+	(*ConsumerReply)(nil),       // 22: trivium.datagroup.ConsumerReply
+	(*Deliveries)(nil),          // 23: trivium.datagroup.Deliveries
+	(*QoS2Outcome)(nil),         // 24: trivium.datagroup.QoS2Outcome
+	(*kernelpb.Error)(nil),      // 25: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),      // 26: trivium.kernel.Empty
+	(*kernelpb.Position)(nil),   // 27: trivium.kernel.Position
 }
 var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
-	4,  // 0: trivium.datagroup.AppendBatch.appends:type_name -> trivium.datagroup.Append
-	5,  // 1: trivium.datagroup.Append.targets:type_name -> trivium.datagroup.Targets
-	6,  // 2: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
-	7,  // 3: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
-	9,  // 4: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
-	23, // 5: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
-	11, // 6: trivium.datagroup.ConsumerRequests.requests:type_name -> trivium.datagroup.ConsumerRequest
-	12, // 7: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
-	14, // 8: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
-	16, // 9: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
-	13, // 10: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
-	15, // 11: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
-	15, // 12: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
-	0,  // 13: trivium.datagroup.ConsumerRequest.action:type_name -> trivium.datagroup.ConsumerAction
-	24, // 14: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
-	12, // 15: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
-	1,  // 16: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	15, // 17: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
-	17, // 18: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
-	25, // 19: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
-	19, // 20: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
-	20, // 21: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
-	21, // 22: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
-	23, // 23: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
-	22, // 24: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
-	15, // 25: trivium.datagroup.ConsumerEvent.overdue:type_name -> trivium.datagroup.RecordIDs
-	23, // 26: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
-	21, // 27: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
-	15, // 28: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
-	1,  // 29: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	23, // 30: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
-	3,  // 31: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
-	10, // 32: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
-	2,  // 33: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
-	8,  // 34: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
-	18, // 35: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
-	24, // 36: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
-	34, // [34:37] is the sub-list for method output_type
-	31, // [31:34] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	5,  // 0: trivium.datagroup.AppendBatch.appends:type_name -> trivium.datagroup.Append
+	4,  // 1: trivium.datagroup.AppendBatch.packs:type_name -> trivium.datagroup.AppendPack
+	6,  // 2: trivium.datagroup.Append.targets:type_name -> trivium.datagroup.Targets
+	7,  // 3: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
+	8,  // 4: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
+	10, // 5: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
+	25, // 6: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
+	12, // 7: trivium.datagroup.ConsumerRequests.requests:type_name -> trivium.datagroup.ConsumerRequest
+	14, // 8: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
+	16, // 9: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
+	18, // 10: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
+	15, // 11: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
+	17, // 12: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
+	17, // 13: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
+	0,  // 14: trivium.datagroup.ConsumerRequest.action:type_name -> trivium.datagroup.ConsumerAction
+	26, // 15: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
+	13, // 16: trivium.datagroup.ConsumerRequest.bodies:type_name -> trivium.datagroup.BodiesWanted
+	14, // 17: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
+	1,  // 18: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	17, // 19: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
+	19, // 20: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
+	27, // 21: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
+	21, // 22: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
+	22, // 23: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
+	23, // 24: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
+	25, // 25: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
+	24, // 26: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
+	17, // 27: trivium.datagroup.ConsumerEvent.overdue:type_name -> trivium.datagroup.RecordIDs
+	25, // 28: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
+	23, // 29: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
+	17, // 30: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
+	1,  // 31: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	25, // 32: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
+	3,  // 33: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
+	11, // 34: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
+	2,  // 35: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
+	9,  // 36: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
+	20, // 37: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
+	26, // 38: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
+	36, // [36:39] is the sub-list for method output_type
+	33, // [33:36] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_datagrouppb_stream_proto_init() }
@@ -2414,8 +2617,8 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 	if File_kernel_datagroup_datagrouppb_stream_proto != nil {
 		return
 	}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5].OneofWrappers = []any{}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9].OneofWrappers = []any{
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6].OneofWrappers = []any{}
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10].OneofWrappers = []any{
 		(*ConsumerRequest_Join)(nil),
 		(*ConsumerRequest_Acquire)(nil),
 		(*ConsumerRequest_Commit)(nil),
@@ -2423,8 +2626,9 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 		(*ConsumerRequest_Read)(nil),
 		(*ConsumerRequest_Action)(nil),
 		(*ConsumerRequest_Recall)(nil),
+		(*ConsumerRequest_Bodies)(nil),
 	}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17].OneofWrappers = []any{
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19].OneofWrappers = []any{
 		(*ConsumerEvent_Reply)(nil),
 		(*ConsumerEvent_Deliveries)(nil),
 		(*ConsumerEvent_Ended)(nil),
@@ -2441,7 +2645,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_datagrouppb_stream_proto_rawDesc), len(file_kernel_datagroup_datagrouppb_stream_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

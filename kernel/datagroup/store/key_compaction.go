@@ -163,7 +163,7 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		}
 	}
 
-	if !c.hasRoom(due.Bytes) || !g.snapshots.ClaimMerge(g.clock.mono()) {
+	if !c.hasRoom(due.Space) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
 	var applied <-chan fsm.CommandResult

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -104,6 +105,7 @@ type TargetSet struct {
 	forward []PartitionID // see Replica.Forwarding
 	// forwarding is the latest result of Replica.Forwarding for this set.
 	forwarding atomic.Pointer[TargetSet]
+	pause      pack.Pause // of the attempts to pack its batches
 	// Guarded by the proposer's mutex.
 	tails []*tail
 	batch *batch // opened last for this set
@@ -149,6 +151,10 @@ type batch struct {
 	buffer        []byte                // see reserveEntry; nil for most batches
 	kept          int                   // bytes it holds while it waits for reuse
 
+	origin *TargetSet   // the set that it was opened for
+	packed *packedBatch // nil for most batches
+	sealed []byte       // the result of bytes, once no record follows
+
 	attributes int16 // record.AttrExpiring and record.AttrPrioritized
 }
 
@@ -174,7 +180,8 @@ func (e *pendingEntry) empty() bool {
 
 // open adds a batch for a set.
 func (e *pendingEntry) open(set *TargetSet, b *batch) *batch {
-	b.set = set
+	b.set, b.origin = set, set
+	b.sealed = nil
 	b.targets = set.parts
 	b.forward = set.forward
 	b.pendingEntry = e
@@ -262,8 +269,12 @@ func (e *pendingEntry) encode(h entry.Header) []byte {
 		}
 
 		batch := b.bytes()
-		record.Stamp(batch, 0, 0)
-		framing = entry.AppendBatchPrefix(framing, b.targets, len(batch))
+		if b.packed != nil {
+			framing = entry.AppendPackedPrefix(framing, b.targets, batch, &b.packed.Packed)
+			batch = b.packed.buffer.Bytes
+		} else {
+			framing = entry.AppendBatchPrefix(framing, b.targets, len(batch))
+		}
 		parts, joined = append(parts, framing[joined:], batch), len(framing)
 	}
 
@@ -296,6 +307,12 @@ func (b *batch) reserveEntry(size int) {
 	b.buffer = make([]byte, end+entryMargin)
 	b.builder.ResetTo(b.buffer[entryMargin:entryMargin:end])
 	b.builder.SetAttributes(record.AttrBrokerEncoded)
+}
+
+// withMargins returns a copy of a large batch in a buffer that can become its entry, like that of reserveEntry.
+func withMargins(raw []byte) []byte {
+	var margin [entryMargin]byte
+	return bytes.Join([][]byte{margin[:], raw, margin[:]}, nil) // unlike make, it does not clear the memory first
 }
 
 // join concatenates the parts of the entry, which are framing and batches in turn. If the other parts fit into the
@@ -332,11 +349,18 @@ func totalLength(parts [][]byte) (n int) {
 // keepFraming is the size in bytes up to which a pending entry keeps its framing buffer.
 const keepFraming = 32 << 10
 
+// bytes returns the batch as the log stores it. No record may be added afterwards.
 func (b *batch) bytes() []byte {
-	if len(b.raw) > 0 {
-		return b.raw
+	if b.sealed != nil {
+		return b.sealed
 	}
-	return b.builder.Bytes()
+
+	b.sealed = b.raw
+	if len(b.raw) == 0 {
+		b.sealed = b.builder.Bytes()
+	}
+	record.Stamp(b.sealed, 0, 0)
+	return b.sealed
 }
 
 // setTable interns target sets, so that publishers to the same partitions share batches.

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/invariants"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -31,7 +32,7 @@ import (
 //
 // The invariants are:
 //
-//   - Entries are proposed in the order in which they were filled. sendMu keeps that order.
+//   - Entries are proposed in the order in which they were filled. sendMu and lastSent keep that order.
 //   - Each publish and each command gets exactly one outcome, and success only after its entry was applied.
 //   - An unknown entry counts as not applied only when the state machine has reached a later term
 //     without it, and no checkpoint has replaced entries meanwhile.
@@ -49,6 +50,8 @@ const (
 	settleDelay = 10 * time.Millisecond // batching delay for fewer settlements
 
 	pendingBytes = 48 // memory overhead per publish
+
+	commitSamples = 8 // about how many of the latest commits make up their mean time
 
 	unknownTimeout = 10 * time.Second // wait before reporting an unknown outcome
 )
@@ -68,7 +71,14 @@ type proposer struct {
 	// flushLags reports whether publishers should wait for the snapshot writer.
 	flushLags func() bool
 
-	sendMu      sync.Mutex // held from take to Propose, which preserves order
+	packer   *pack.Packer // nil if no batch is packed
+	onlyCopy func() bool  // reports whether the group has no other replica
+	// packsInline keeps a simulation deterministic, by starting no goroutine.
+	packsInline bool
+
+	sendMu   sync.Mutex    // held from take until the entry is proposed or has its place in lastSent
+	lastSent chan struct{} // nil, or closed once the last entry is proposed; sendMu guards it
+
 	mu          sync.Mutex
 	term        uint64 // 0 while not leading
 	reachedTerm uint64 // see Reached
@@ -81,6 +91,7 @@ type proposer struct {
 	timerArmed  bool            // settleTimeout will be called
 	lapsed      bool            // settlements have waited long enough
 	overlap     overlap
+	meanCommit  atomic.Int64 // see Replica.CommitTime
 	bytes       atomic.Int64
 	unblocked   kernel.Notifier
 
@@ -126,6 +137,11 @@ func (p *proposer) appendBatch(set *TargetSet, e *EncodedBatch, done kernel.Comp
 	first := e.First
 	n, size := p.sizeOf(set, raw)
 
+	var buffer []byte
+	if len(raw) >= largeRecord { // it is copied only once, and without the lock
+		buffer = withMargins(raw)
+	}
+
 	p.mu.Lock()
 	if err := p.admitAppend(done, false); err != nil {
 		p.mu.Unlock()
@@ -145,7 +161,11 @@ func (p *proposer) appendBatch(set *TargetSet, e *EncodedBatch, done kernel.Comp
 		b.targets[0], b.targets[i] = first, b.targets[0]
 	}
 
-	b.raw = append(b.raw, raw...)
+	if buffer != nil {
+		b.buffer, b.raw = buffer, buffer[entryMargin:entryMargin+len(raw)]
+	} else {
+		b.raw = append(b.raw, raw...)
+	}
 	b.key.ID = e.ID
 	b.transaction = e.Transaction
 	b.firstSequence = e.FirstSequence
@@ -361,15 +381,6 @@ func (p *proposer) start(e *pendingEntry, term uint64) {
 	}
 }
 
-// send encodes and proposes an entry. The caller holds sendMu.
-func (p *proposer) send(e *pendingEntry, h entry.Header) {
-	data := e.encode(h)
-	pr := e.proposal
-	p.recycle(e)
-	counter := pr.counter
-	p.log.Propose(data, func(err error) { p.failed(counter, err) })
-}
-
 // failed handles an entry that will not, or may not, be applied.
 func (p *proposer) failed(counter uint64, cause error) {
 	p.mu.Lock()
@@ -437,7 +448,10 @@ func (p *proposer) Take(boot, counter uint64) fsm.Proposal {
 
 	if !pr.unknown {
 		p.running--
-		p.overlap.committed(time.Duration(p.clock.mono() - pr.proposedAt))
+		took := p.clock.mono() - pr.proposedAt
+		p.overlap.committed(time.Duration(took))
+		mean := p.meanCommit.Load()
+		p.meanCommit.Store(mean + (took-mean)/commitSamples)
 	}
 	p.remove(pr)
 	p.beginApply(pr)
@@ -529,6 +543,7 @@ func (p *proposer) drop(err *kernel.Error, stop bool) {
 	// A batch that was taken but not yet proposed is sent first, which keeps the order.
 	p.sendMu.Lock()
 	defer p.sendMu.Unlock()
+	p.awaitSent()
 
 	p.mu.Lock()
 	p.term, p.stopped = 0, p.stopped || stop
@@ -741,7 +756,12 @@ func (p *proposer) recycle(e *pendingEntry) {
 	defer p.mu.Unlock()
 
 	for _, b := range e.batches {
-		b.set = nil
+		if b.packed != nil {
+			b.packed.buffer.Release()
+			b.packed = nil
+		}
+		b.set, b.origin = nil, nil
+		b.sealed = nil
 		b.pendingEntry = nil
 		b.targets = nil
 		b.kept = max(b.builder.Size(), cap(b.raw))

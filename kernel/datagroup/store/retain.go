@@ -69,7 +69,7 @@ func (c *compactor) retain(ctx context.Context, term uint64, p *partition, polic
 		policy.Now = time.Duration(now).Milliseconds()
 		due, ok, err := c.retainer(p.ID).Next(p.Log, policy, burst.Err)
 		free := g.disk.freeBytes.Load()
-		if err != nil || !ok || due.Bytes/2 > max(free-g.disk.floor, free/4) {
+		if err != nil || !ok || due.Space/2 > max(free-g.disk.floor, free/4) {
 			break
 		}
 

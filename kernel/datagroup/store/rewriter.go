@@ -99,7 +99,7 @@ func (r rewriter) examine(ctx context.Context, p *partition) *log.CompactionStep
 	policy.Limit = min(view.limit, view.removableEnd)
 	if view.hasSettledBelow(policy.Limit) {
 		due, ok, _ := state.retainer.Next(p.Log, policy, ctx.Err) // the error is that of ctx
-		if ok && r.mayWrite(p, due.Bytes/2) {
+		if ok && r.mayWrite(p, due.Space/2) {
 			state.dueAt = now
 			return &due.CompactionStep
 		}

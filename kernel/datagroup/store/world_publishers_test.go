@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -61,6 +62,9 @@ func (p *worldPublisher) act() {
 		a := t.try(s, set, p.life, p.count, nil)
 		r := prioritized(s.token)
 		r.Key = make([]byte, p.w.rng.Intn(60))
+		if p.w.packs && len(r.Key)%4 == 0 {
+			r.Key = make([]byte, pack.MinSize)
+		}
 		a.begin(p.life.g.Append(p.life.g.Targets(set...), r, a, 0))
 	}
 }

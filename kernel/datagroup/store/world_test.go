@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -29,6 +30,8 @@ import (
 // It excludes the broker, protocols and sessions. Leadership transfer by a replica with
 // missing segments needs a goroutine, so only its outcome is simulated.
 type world struct {
+	packs bool // some records are large enough to be packed
+
 	rng       *rand.Rand
 	trace     hash.Hash64
 	net       *raftsim.SimNet // of the first data group; the others share its time and links
@@ -118,7 +121,7 @@ const worldLogFile = 8 << 10
 const maxWorldNodes = 5
 
 func newWorld(seed int64, keys []*worldKeyStore) *world {
-	w := &world{rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a()}
+	w := &world{rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), packs: seed%8 == 7}
 	ids := []string{"a", "b", "c", "d", "e"}[:3+2*(w.rng.Intn(6)/5)]
 	w.jumps = w.rng.Intn(8) == 0
 	w.absence = []int{12, 12, 12, 60}[w.rng.Intn(4)]
@@ -280,6 +283,9 @@ func (n *worldReplica) open() error {
 		AwaitClaims:   true,
 	}
 
+	if w.packs { // the nodes differ in their codecs, which must not make their files differ
+		cfg.Packer = pack.New([]pack.Effort{pack.LZ4, pack.Zstd}[n.i%2], func() bool { return true })
+	}
 	if w.disks != nil {
 		cfg.Cache = log.NewCache(1 << 10)
 	}
@@ -296,6 +302,7 @@ func (n *worldReplica) open() error {
 	g.kv.Pause = n.keys.awaitSpace
 	g.kv.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
+	g.prop.packsInline = true
 	g.out.failed, g.fsm.Fail = n.failed, n.failed
 	n.raft, err = n.data.net.Start(n.i, raftsim.SimConfig{
 		Log:         entries,

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/pack"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -188,7 +189,7 @@ func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 				return
 			}
 		case entry.SectionBatch:
-			t.batch(d, &r)
+			t.batch(d, &r, l.Data)
 		case entry.SectionSettlement:
 			if r.Term != l.Term {
 				t.w.seen.late++
@@ -217,9 +218,14 @@ func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 	}
 }
 
-func (t *truth) batch(d *worldDataGroup, r *entry.Reader) {
+func (t *truth) batch(d *worldDataGroup, r *entry.Reader, data []byte) {
+	batch := r.Body
+	if r.IsPacked() {
+		batch, _ = pack.Unpack(nil, data[r.Off:][:r.Packed.Length], record.Size(r.Body)) // an empty batch fails below
+	}
+
 	var it record.Iter
-	if err := it.Reset(r.Body, nil); err != nil {
+	if err := it.Reset(batch, nil); err != nil {
 		t.w.failf("batch: %v", err)
 		return
 	}

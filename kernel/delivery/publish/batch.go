@@ -113,7 +113,8 @@ func (p *Publisher) AppendBatch(kt *kernel.Topic, partition int32, batch []byte,
 
 	var done kernel.Completion = p.sink
 	txn := opt.Transaction
-	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: pub.ID}, transaction: txn, forward: to.forward}
+	stored := withTopicCodec(batch, kt.Config)
+	a := Append{target: &to.target, batch: stored, key: kernel.IdempotencyKey{ID: pub.ID}, transaction: txn, forward: to.forward}
 	a.firstSequence = opt.FirstSequence
 	if txn.Number != 0 {
 		a.target = &to.alone

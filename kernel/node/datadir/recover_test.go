@@ -1,6 +1,7 @@
 package datadir_test
 
 import (
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -364,8 +365,10 @@ func TestRecoverCopies(t *testing.T) {
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	p := brokertest.NewPublisher(t, c)
+	incompressible := make([]byte, 1<<20)
+	_, _ = rand.Read(incompressible) // never fails
 	for i := range count {
-		p.ToExchange("", "q", fmt.Sprintf("%05d%s", i, strings.Repeat("x", 1<<20)))
+		p.ToExchange("", "q", fmt.Sprintf("%05d%s", i, incompressible))
 	}
 	brokertest.Close(t, b)
 	log := files(t, filepath.Join(src, "wal"), ".wal")

@@ -85,6 +85,11 @@ func (b *Buffer) Over() bool { return b != nil && b.used.Load() > b.limit() }
 // IsScarce reports whether the budget is used up, or that of the node.
 func (b *Buffer) IsScarce() bool { return b != nil && (b.Over() || b.node.isFull()) }
 
+// IsAmple reports whether at most half of the budget is in use, and that of the node is not used up.
+func (b *Buffer) IsAmple() bool {
+	return b == nil || (2*b.used.Load() <= b.limit() && !b.node.isFull())
+}
+
 // CanReserve reports whether Reserve would succeed.
 func (b *Buffer) CanReserve(n, over int) bool {
 	if b == nil {

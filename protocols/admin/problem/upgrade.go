@@ -25,6 +25,7 @@ var waitingRules = map[version.Number][]string{
 		"the retention time of a Kafka commit is ignored, and a max.poll.interval.ms above 24 hours is lowered at a failover",
 		"an MQTT publisher that restarts and reuses the packet ID of an unfinished QoS 2 publish loses its new message",
 		"a deletion with a discard limit can be refused while messages keep arriving, although they are within the limit",
+		"messages are not compressed in the log or between nodes, and consumers do not read their own node's replica",
 	},
 }
 

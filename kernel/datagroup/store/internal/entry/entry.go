@@ -54,7 +54,11 @@ func ForwardSectionSize(partitions int) int { return partitions * (1 + 5 + binar
 
 // AppendForwardSection appends the partitions that keep the next batch for MQTT subscribers.
 func AppendForwardSection(dst []byte, parts []PartitionID) []byte {
-	dst = binary.AppendUvarint(append(dst, SectionForward), uint64(len(parts)))
+	return appendPartitions(append(dst, SectionForward), parts)
+}
+
+func appendPartitions(dst []byte, parts []PartitionID) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(parts)))
 	for _, p := range parts {
 		dst = binary.AppendUvarint(dst, uint64(p))
 	}
@@ -85,11 +89,7 @@ func (h Header) Append(dst []byte) []byte {
 
 // AppendBatchPrefix appends the part of a batch section that precedes a batch of size bytes.
 func AppendBatchPrefix(dst []byte, targets []PartitionID, size int) []byte {
-	dst = append(dst, SectionBatch)
-	dst = binary.AppendUvarint(dst, uint64(len(targets)))
-	for _, p := range targets {
-		dst = binary.AppendUvarint(dst, uint64(p))
-	}
+	dst = appendPartitions(append(dst, SectionBatch), targets)
 	return binary.AppendUvarint(dst, uint64(size))
 }
 
@@ -123,7 +123,8 @@ type Section struct {
 	Key       kernel.IdempotencyKey // QoS 2, ID
 	Number    uint64                // transaction
 	Body      []byte                // batch, settlement, command, sender; the ID of a transaction
-	Off       int                   // position of body in the entry
+	Off       int                   // position of Body in the entry, or that of the pack of a packed batch
+	Packed    Packed                // batch
 
 	FirstSequence kernel.FirstSequence // first sequence
 }
@@ -159,11 +160,15 @@ func (r *Reader) Next() bool {
 
 	r.Section = Section{Kind: r.Byte(), Targets: r.Targets[:0]}
 	switch r.Kind {
-	case SectionBatch, SectionForward:
+	case SectionBatch, sectionPackedBatch, SectionForward:
 		for n := r.CountOf(1); n > 0; n-- {
 			r.Targets = append(r.Targets, PartitionID(r.Uint()))
 		}
 		if r.Kind == SectionForward {
+			return r.Err() == nil
+		}
+		if r.Kind == sectionPackedBatch {
+			r.readPacked()
 			return r.Err() == nil
 		}
 	case SectionSettlement:

@@ -82,6 +82,10 @@ func TestFormatOfEntries(t *testing.T) {
 			key := &kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Digest: 4}
 			samples["section QoS 2 with a digest"] = entry.AppendQoS2Section(nil, key)
 			samples["section first sequence"] = entry.AppendFirstSequenceSection(nil, kernel.FirstSequenceAny)
+
+			packed := &entry.Packed{Order: record.TimeOrder{Earliest: 3, Lag: 4}, Payload: 5, Length: len("pack")}
+			header := bytes.Repeat([]byte{6}, record.HeaderSize)
+			samples["section packed batch"] = append(entry.AppendPackedPrefix(nil, []PartitionID{1, 2}, header, packed), "pack"...)
 		}
 		return samples
 	})

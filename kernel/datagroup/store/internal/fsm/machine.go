@@ -100,6 +100,7 @@ type Machine struct {
 
 	batchOrder    record.TimeOrder // of the current batch, which is read only once for all its targets
 	hasBatchOrder bool
+	packedBody    *log.Body // of the current batch, if that is packed and has been linked
 }
 
 // New returns an empty Machine. Call SetLog before Apply, and Attach if the group is durable.
@@ -294,7 +295,7 @@ func (m *Machine) trim(p *Partition, start int64) {
 // applyBatch gives a batch its offsets in each of its targets. Targets that do
 // not exist (any more) discard it.
 func (m *Machine) applyBatch(s *entry.Section) error {
-	if err := CheckBatch(s.Body); err != nil {
+	if err := checkSection(s); err != nil {
 		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
 	}
 
@@ -310,6 +311,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 
 	m.batches++
 	m.hasBatchOrder = false
+	m.packedBody = nil
 	for i, id := range s.Targets {
 		p := m.parts[id]
 		if p == nil {
@@ -371,10 +373,7 @@ func CheckBatch(b []byte) error {
 // link appends a batch to a partition at offset base. The batch is not copied: the log refers to its bytes in the Raft
 // entry.
 func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
-	if m.body == nil {
-		m.body = m.log.NewBody(m.entry.Index, m.time, m.entry.Data)
-	}
-	m.bodyEnd = s.Off + len(s.Body)
+	body, off, length := m.locate(s)
 	delta := record.LastOffsetDelta(s.Body)
 	if p.hasTTL() { // before the records become visible
 		p.Arrivals.append(m.time, base, p.ttl)
@@ -399,18 +398,18 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	hasTime := record.Attributes(s.Body)&record.AttrLogAppendTime != 0 || base < p.CopiedEnd()
 	getsAppendTime := p.retention.LogAppendTime && !hasTime
 	if p.retention.NotesTimeOrder && !record.IsControl(s.Body) {
-		m.noteTimes(p, s.Body, base, getsAppendTime)
+		m.noteTimes(p, s, base, getsAppendTime)
 	}
 	if getsAppendTime {
-		p.Log.LinkWithAppendTime(base, m.body, s.Off, len(s.Body), delta)
+		p.Log.LinkWithAppendTime(base, body, off, length, delta)
 	} else {
-		p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
+		p.Log.Link(base, body, off, length, delta, record.MaxTimestamp(s.Body))
 	}
 
 	p.topic.Published.Add(count)
 	p.topic.Ends.Add(int64(delta) + 1)
 	if p.topic.Bytes.on.Load() {
-		p.topic.Bytes.add(p, s.Body, base+int64(delta)+1)
+		p.topic.Bytes.add(p, s, base+int64(delta)+1)
 	}
 
 	m.Metrics.Records.Add(count)
@@ -436,6 +435,7 @@ func (m *Machine) postResults() {
 	m.Dispatcher.Post()
 	m.Completer.Post()
 	m.body = nil
+	m.packedBody = nil
 	m.entry = raftgroup.Entry{}
 	m.proposal = nil
 }

@@ -50,6 +50,9 @@ type Outcome struct {
 	Answers  []CommandResult // by command
 	Puts     [][]byte        // KV writes to make before the callers are answered
 	Index    uint64          // log index of the entry
+
+	// Originals holds, by batch, those that the proposer has packed. The proposer sets it, and the Machine takes the elements.
+	Originals [][]byte
 }
 
 func (o *Outcome) outcome() *Outcome { return o }

@@ -54,7 +54,8 @@ func (p *Partition) PeriodEnd(until int64) (from, limit int64, ok bool) {
 }
 
 // noteTimes notes the current batch before it is linked to p at offset base.
-func (m *Machine) noteTimes(p *Partition, batch []byte, base int64, getsAppendTime bool) {
+func (m *Machine) noteTimes(p *Partition, s *entry.Section, base int64, getsAppendTime bool) {
+	batch := s.Body
 	end := base + int64(record.LastOffsetDelta(batch)) + 1
 	if getsAppendTime {
 		p.noteBatch(record.TimeOrder{Earliest: m.time}, false, m.time, end)
@@ -62,7 +63,7 @@ func (m *Machine) noteTimes(p *Partition, batch []byte, base int64, getsAppendTi
 	}
 
 	if !m.hasBatchOrder {
-		m.batchOrder = record.TimeOrderOf(batch)
+		m.batchOrder = timeOrderOf(s)
 		m.hasBatchOrder = true
 	}
 	p.noteBatch(m.batchOrder, record.BatchCodec(batch) != record.None, record.MaxTimestamp(batch), end)

@@ -62,7 +62,8 @@ func TestNoRecordOfAPeriodLiesBeyondItsEnd(t *testing.T) {
 		for i := range int64(batches) {
 			next := randomTimes(r, begin+i*step, lateOdds)
 			m.hasBatchOrder = false
-			m.noteTimes(p, encodeTimes(t, filter, next, codecs[r.IntN(len(codecs))]), int64(len(times)), false)
+			batch := encodeTimes(t, filter, next, codecs[r.IntN(len(codecs))])
+			m.noteTimes(p, &entry.Section{Body: batch}, int64(len(times)), false)
 			times = append(times, next...)
 		}
 

@@ -126,9 +126,10 @@ func chooseSplitMerge(list []log.SegmentStat, excluded map[uint64]bool, splitInd
 
 		local := !st.Missing && !st.Remote && !st.Evicted && !excluded[st.ID]
 		wasteful := st.ID <= splitIndex && st.RawSize-st.LiveBytes > max(st.RawSize/splitWaste, unit/256)
-		if local && wasteful && written+st.LiveBytes <= min(2*unit, room) && len(ids) < MaxMerge {
+		cost := mergeCost(&st, st.LiveBytes, unit)
+		if local && wasteful && written+cost <= min(2*unit, room) && len(ids) < MaxMerge {
 			ids = append(ids, st.ID)
-			written += st.LiveBytes
+			written += cost
 		} else if len(ids) > 0 {
 			break
 		}
