@@ -21,12 +21,13 @@ var bufferPools [maxPooledShift - minPooledShift + 1]sync.Pool
 // Resize returns a copy of b with a capacity of at least size, and recycles b. The capacity is
 // less than twice size.
 func Resize(b []byte, size int) []byte {
-	resized := append(newBuffer(size), b...)
+	resized := append(NewBuffer(size), b...)
 	Recycle(b)
 	return resized
 }
 
-func newBuffer(size int) []byte {
+// NewBuffer returns an empty buffer with a capacity of at least size, and less than twice that.
+func NewBuffer(size int) []byte {
 	if size <= minPooled/2 || size > maxPooled {
 		return make([]byte, 0, size)
 	}

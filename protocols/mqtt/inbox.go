@@ -149,6 +149,7 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 	in.reserved = 0
 	in.credit -= len(batch)
 
+	s.noteSource(batch)
 	wasOpen := s.win.open()
 	for i := range batch {
 		s.win.observe(batch[i].Record.Size)

@@ -231,3 +231,10 @@ func (s *sender) releasePage(st *retainedStream) {
 }
 
 var _ kernel.FlowController = (*subscriber)(nil)
+
+// noteSource gives a prompt reader more credit while its batches come from another node and the budget is ample. The
+// caller holds mu.
+func (s *sender) noteSource(batch []kernel.Delivery) {
+	isRemote := len(batch) > 0 && batch[0].Remote
+	s.win.isWide = isRemote && s.memory.prompt && s.total.IsAmple()
+}

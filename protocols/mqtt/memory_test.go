@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/flow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -204,4 +205,31 @@ func testLargeResendWaitsForMemory(t *testing.T, version byte) {
 			t.Errorf("resent with ID %d and DUP %v, want ID %d with DUP", again.ID, again.Dup, first.ID)
 		}
 	})
+}
+
+func TestPromptReaderOfAnotherNodeGetsMoreCredit(t *testing.T) {
+	const size, limit = 16 << 10, 1 << 30
+	const usual = creditBytes / size
+
+	for name, tc := range map[string]struct {
+		remote, prompt bool
+		used, want     int
+	}{
+		"remote and prompt":       {remote: true, prompt: true, want: flow.RemoteCreditFactor * usual},
+		"local":                   {prompt: true, want: usual},
+		"slow":                    {remote: true, want: usual},
+		"most of the budget used": {remote: true, prompt: true, used: limit / 4 * 3, want: usual},
+	} {
+		s := &sender{total: (&account.Pool{Limit: limit}).Of(nil)}
+		s.total.Add(tc.used)
+		s.memory.prompt = tc.prompt
+		s.win.init(maxInFlight)
+
+		s.noteSource([]kernel.Delivery{{Remote: tc.remote}})
+		s.win.observe(size)
+
+		if got := s.win.creditBySize(); got != tc.want {
+			t.Errorf("%s: got a credit of %d, want %d", name, got, tc.want)
+		}
+	}
 }

@@ -161,6 +161,7 @@ func (s *subscription) Deliver(batch []kernel.Delivery) {
 
 	c.encoder.Trim()
 	out.Pushed(len(out.Buf) - before)
+	s.window.NoteSource(batch)
 	s.window.Delivered(len(batch), (len(out.Buf)-before)/len(batch))
 }
 
