@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // Request size limits in bytes.
@@ -35,7 +37,7 @@ const (
 var errFrame = errors.New("kafka: malformed request")
 
 // frameReader reads size-delimited requests. The frame it returns is valid
-// until the next call.
+// until release.
 type frameReader struct {
 	src, bodies io.Reader // the same stream; bodies is used within a frame
 	// retain reports whether buf may grow to n bytes, which the reader then keeps until the connection ends.
@@ -44,6 +46,8 @@ type frameReader struct {
 	allocate func(size, n int) error
 	size     [4]byte
 	buf      []byte
+	borrowed []byte // the buffer of a frame that is not retained; see release
+	lastSize int    // of the previous frame, in bytes
 }
 
 // next reads one frame's size field.
@@ -61,8 +65,8 @@ func (f *frameReader) next(limit int) (size int, err error) {
 	return size, nil
 }
 
-// body reads a frame body. The buffer doubles as bytes arrive, so a client can
-// allocate at most twice what it has sent.
+// body reads a frame body, after which the caller must call release. The buffer doubles as bytes arrive, so a client can
+// allocate at most twice what it has sent in this frame or the previous one.
 func (f *frameReader) body(size int) ([]byte, error) {
 	buf := f.buf[:0]
 	if cap(buf) == 0 {
@@ -70,20 +74,22 @@ func (f *frameReader) body(size int) ([]byte, error) {
 		f.buf = buf
 	}
 
+	earned := 2 * f.lastSize // a producer that keeps sending large requests needs no copy of their beginnings
+	f.lastSize = size
+
 	isRetained := true
 	for len(buf) < size {
-		at, end := len(buf), min(size, max(cap(buf), 2*len(buf)))
+		at, end := len(buf), min(size, max(cap(buf), 2*len(buf), earned))
 		if end > cap(buf) {
 			isRetained = isRetained && end <= maxRetainedBuffer && f.retain(end)
-			if !isRetained {
+			if isRetained {
+				buf = append(make([]byte, 0, end), buf...)
+				f.buf = buf
+			} else {
 				if err := f.allocate(size, end); err != nil {
 					return nil, err
 				}
-			}
-
-			buf = append(make([]byte, 0, end), buf...)
-			if isRetained {
-				f.buf = buf
+				buf = f.borrow(buf, end)
 			}
 		}
 
@@ -94,6 +100,20 @@ func (f *frameReader) body(size int) ([]byte, error) {
 		}
 	}
 	return buf, nil
+}
+
+// borrow returns a copy of buf with a capacity of size bytes, in a buffer that all connections reuse.
+func (f *frameReader) borrow(buf []byte, size int) []byte {
+	grown := append(flow.NewBuffer(size), buf...)
+	f.release()
+	f.borrowed = grown
+	return grown[:len(buf):size]
+}
+
+// release ends the use of the last frame.
+func (f *frameReader) release() {
+	flow.Recycle(f.borrowed)
+	f.borrowed = nil
 }
 
 // frameLimit returns the size limit for an API key.

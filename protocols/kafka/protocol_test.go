@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/integration/support/cost"
 	"github.com/trivium-mq/trivium/kernel"
@@ -334,6 +335,41 @@ func TestFrameBeyondTheRetainedBufferNeedsAReservation(t *testing.T) {
 		t.Errorf("got %d bytes, error %v, %d reserved and %d retained; want %d read and reserved, and %d retained",
 			len(got), err, reserved, cap(r.buf), size, granted)
 	}
+}
+
+// Connections share the buffers of large frames. Each frame must be intact until its release, and within its reservation.
+func TestLargeFramesOfSeveralConnectionsStayApart(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var readers [3]frameReader
+		var sent, held [3][]byte
+
+		for step := range 10 {
+			i := rapid.IntRange(0, len(readers)-1).Draw(t, "connection")
+			if !bytes.Equal(held[i], sent[i]) {
+				t.Fatalf("a frame of %d bytes has changed before its release", len(sent[i]))
+			}
+			r := &readers[i]
+			r.release()
+
+			size := rapid.IntRange(maxRetainedBuffer/2, 2*maxRetainedBuffer).Draw(t, "size")
+			sent[i] = bytes.Repeat([]byte{byte(step)}, size)
+			reserved := 0
+			r.bodies = bytes.NewReader(sent[i])
+			r.retain = func(int) bool { return true }
+			r.allocate = func(_, n int) error {
+				reserved = n
+				return nil
+			}
+
+			var err error
+			if held[i], err = r.body(size); err != nil {
+				t.Fatal(err)
+			}
+			if size > maxRetainedBuffer && reserved != size {
+				t.Fatalf("reserved bytes: got %d, want %d", reserved, size)
+			}
+		}
+	})
 }
 
 // With low disk space producers get a retriable error with the reason.
