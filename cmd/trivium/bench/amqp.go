@@ -238,7 +238,7 @@ type publication struct {
 	methods  [][]byte // the basic.publish frame of each queue
 	content  []byte   // the header and body frames
 	payload  int      // where the payload begins in content
-	first    int      // payload bytes in the first body frame; only these bytes differ between messages
+	first    int      // payload bytes in the first body frame, and the most in any other
 	payloads *payloads
 
 	priorities uint64 // number of priorities to draw from, 0 = none
@@ -280,6 +280,10 @@ func newPublication(queues []string, o Options, frameMax int) *publication {
 // append appends the frames of one message.
 func (p *publication) append(b []byte, publisher uint32, seq uint64) []byte {
 	p.payloads.fill(p.content[p.payload:][:p.first])
+	step := p.first + 1 + frameHeadSize // a frame ends with one byte
+	for at := p.payload + step; at < len(p.content); at += step {
+		p.payloads.overwrite(p.content[at:min(at+p.first, len(p.content)-1)])
+	}
 	stamp(p.content[p.payload:], publisher, seq, now())
 	if p.priorities > 0 {
 		p.content[p.priority] = byte(rand.Uint64N(p.priorities))

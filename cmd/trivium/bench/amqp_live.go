@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,13 +37,17 @@ func amqpLive(ctx context.Context, o Options) (Result, error) {
 }
 
 func publishAndConsume(ctx context.Context, o Options, queues []string) (Result, error) {
-	consumers, err := dialAMQPConsumers(o, queues)
+	consuming, publishing := o, o
+	consuming.Server = cmp.Or(o.ConsumeServer, o.Server)
+	publishing.Server = cmp.Or(o.PublishServer, o.Server)
+
+	consumers, err := dialAMQPConsumers(consuming, queues)
 	if err != nil {
 		return Result{}, err
 	}
 	defer consumers.close()
 	var confirms, deliveries histogram
-	publishers, err := dialAMQPPublishers(o, &confirms)
+	publishers, err := dialAMQPPublishers(publishing, &confirms)
 	if err != nil {
 		return Result{}, err
 	}

@@ -23,7 +23,7 @@ type Options struct {
 	User        string // AMQP and MQTT user, empty = anonymous where possible
 	Password    string
 	Size        int           // payload bytes, at least headerSize
-	Payload     string        // what follows the header; empty = PayloadRepeated
+	Payload     string        // what follows the header; empty = PayloadJSON
 	Duration    time.Duration // how long publishers run
 	Messages    int           // total to publish, rounded down to a multiple of Publishers; overrides Duration if positive
 	Publishers  int           // connections that publish
@@ -44,6 +44,9 @@ type Options struct {
 	MQTT5  bool // MQTT 5 instead of 3.1.1
 	Shared bool // the subscribers share one subscription
 	Topics int  // that each publisher uses in turn; 0 = 1
+
+	// PublishServer and ConsumeServer replace Server for those connections of amqp-live. Server still declares the queues.
+	PublishServer, ConsumeServer string
 }
 
 // limitDuration returns a context that ends when a publisher's time is up. A run that counts messages has no time limit.
@@ -134,7 +137,11 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	if name != "mqtt-live" && (o.QoS > 0 || o.MQTT5 || o.Shared || o.Topics > 1) {
 		return Result{}, fmt.Errorf("scenario %s takes no qos, mqtt5, shared or topics", name)
 	}
+	if name != "amqp-live" && (o.PublishServer != "" || o.ConsumeServer != "") {
+		return Result{}, fmt.Errorf("scenario %s uses one server", name)
+	}
 
+	poolOf(o.Payload) // making it is no part of the measured time
 	res, err := s.run(ctx, o)
 	if err != nil {
 		return res, fmt.Errorf("%s against %s: %w", name, o.Server, err)

@@ -24,6 +24,7 @@ type KafkaConfig struct {
 	// is only for a single node.
 	Advertised []string
 	JVM        []string // options of the brokers' JVM; nil means those of kafka-server-start.sh
+	Network    bool     // as in ClusterConfig
 }
 
 // SmallJVM holds the options of a JVM that starts with little CPU and memory. It is not for benchmarks.
@@ -37,6 +38,7 @@ var kafkaServerJVM = []string{
 // KafkaCluster is one or more Apache Kafka nodes.
 type KafkaCluster struct {
 	Nodes []*KafkaNode
+	Net   *Network // nil without KafkaConfig.Network
 }
 
 // KafkaNode is a node of a KafkaCluster. Of its addresses, only Kafka is set.
@@ -63,6 +65,10 @@ func NewKafkaCluster(t testing.TB, config KafkaConfig) *KafkaCluster {
 		config.JVM = kafkaServerJVM
 	}
 	c := &KafkaCluster{}
+	if config.Network {
+		c.Net = NewNetwork(t, config.Nodes)
+	}
+
 	var voters []string
 	for id := 1; id <= config.Nodes; id++ {
 		n := &KafkaNode{}
@@ -71,11 +77,17 @@ func NewKafkaCluster(t testing.TB, config KafkaConfig) *KafkaCluster {
 		Must(t, err)
 		n.controller, err = ports.Reserve()
 		Must(t, err)
+		if c.Net != nil {
+			n.Kafka, n.controller = c.Net.Host(id)+":9092", c.Net.Host(id)+":9093"
+		}
 		voters = append(voters, fmt.Sprintf("%d@%s", id, n.controller))
 		c.Nodes = append(c.Nodes, n)
 	}
 	for i, n := range c.Nodes {
 		n.format(t, config, i+1, voters)
+		if c.Net != nil {
+			n.Argv = c.Net.Command(i+1, n.Argv...)
+		}
 		n.KillOnCleanup(t)
 	}
 	return c

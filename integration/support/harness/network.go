@@ -17,6 +17,7 @@ type Link struct {
 	Loss   float64       // share of packets lost, 0 to 1
 	Delay  time.Duration // added latency; order is preserved
 	Rate   int           // bytes per second, or 0 for no limit; see maxQueueing
+	Shared bool          // the Rate is for all of the sender's Shared links together, as on one network interface
 }
 
 // Network connects one network namespace per node through TUN devices and an in-process
@@ -26,6 +27,7 @@ type Network struct {
 	prefix string // address prefix, including the trailing dot
 	ports  []*port
 	lost   atomic.Int64
+	sent   atomic.Int64 // see BetweenNodes
 
 	mu    sync.RWMutex
 	links map[[2]int]Link
@@ -36,8 +38,8 @@ type port struct {
 	namespace string // name of the namespace; "" is the test's own
 	dev       device
 	late      []chan packet // delayed packets by their sender
-	// busy holds, by receiving host, the time until which a rate-limited link from this host is occupied. Only the pump
-	// goroutine of this host uses it.
+	// busy holds, by receiving host, the time until which a rate-limited link from this host is occupied. The Shared links
+	// use the host's own number. Only the pump goroutine of this host uses it.
 	busy map[int]time.Time
 }
 
@@ -80,6 +82,9 @@ func (n *Network) Heal() {
 // Lost returns the number of packets dropped by link faults.
 func (n *Network) Lost() int64 { return n.lost.Load() }
 
+// BetweenNodes returns the bytes of all packets that nodes have sent to each other, with their IP headers.
+func (n *Network) BetweenNodes() int64 { return n.sent.Load() }
+
 func (n *Network) link(from, to int) Link {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -117,6 +122,10 @@ func (n *Network) forward(from int, b []byte) {
 	if to < 0 || to >= len(n.ports) || to == from {
 		return
 	}
+	if from != 0 && to != 0 {
+		n.sent.Add(int64(len(b)))
+	}
+
 	l := n.link(from, to)
 	switch {
 	case l.Cut, l.Loss > 0 && rand.Float64() < l.Loss:
@@ -139,13 +148,16 @@ func (n *Network) forward(from int, b []byte) {
 func (n *Network) hold(from, to int, l Link, b []byte) bool {
 	sent := time.Now()
 	if l.Rate > 0 {
-		busy := n.ports[from].busy
-		waits := max(busy[to].Sub(sent), 0)
+		busy, queue := n.ports[from].busy, to
+		if l.Shared {
+			queue = from
+		}
+		waits := max(busy[queue].Sub(sent), 0)
 		if waits > maxQueueing && len(b) > smallPacket {
 			return false
 		}
 		sent = sent.Add(waits + time.Duration(len(b))*time.Second/time.Duration(l.Rate))
-		busy[to] = sent
+		busy[queue] = sent
 	}
 
 	select {

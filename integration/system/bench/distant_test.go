@@ -28,6 +28,7 @@ type distantCluster struct {
 	leader    target // leads the metadata and all queues
 	followers []harness.Addresses
 	victim    failingNode // the leader
+	processes []*harness.Process
 }
 
 type distantRow struct {
@@ -100,6 +101,7 @@ func distantTrivium(b *testing.B, binary string) *distantCluster {
 		leader:    nodeTarget(first),
 		followers: []harness.Addresses{cluster.Nodes[1].Addresses, cluster.Nodes[2].Addresses},
 		victim:    first,
+		processes: []*harness.Process{&first.Process, &cluster.Nodes[1].Process, &cluster.Nodes[2].Process},
 	}
 }
 
@@ -123,6 +125,7 @@ func distantRabbitMQ(b *testing.B, config harness.RabbitMQConfig) *distantCluste
 		leader:    target{name: results.RabbitMQ, Addresses: leader.Addresses, Process: &leader.Process},
 		followers: []harness.Addresses{cluster.Nodes[(index+1)%3].Addresses, cluster.Nodes[(index+2)%3].Addresses},
 		victim:    leader,
+		processes: []*harness.Process{&cluster.Nodes[0].Process, &cluster.Nodes[1].Process, &cluster.Nodes[2].Process},
 	}
 }
 

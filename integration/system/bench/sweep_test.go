@@ -21,6 +21,8 @@ func BenchmarkSweep(b *testing.B) {
 		{"64 KiB", "--size 65536 --outstanding 50"},
 		{"256 KiB", "--size 262144 --outstanding 16"},
 		{"1 MiB", "--size 1048576 --outstanding 8"},
+		{"64 KiB, random", "--size 65536 --outstanding 50 --payload random"},
+		{"1 MiB, random", "--size 1048576 --outstanding 8 --payload random"},
 		{"100 B, 100 queues", "--size 100 --outstanding 1000 --queues 100"},
 	} {
 		if !selected(b, row.title) {
@@ -28,7 +30,7 @@ func BenchmarkSweep(b *testing.B) {
 		}
 
 		seconds := 2.0
-		if row.title == "1 MiB" {
+		if strings.HasPrefix(row.title, "1 MiB") {
 			seconds = 10 // a short run has only some hundred messages, so a single flush decides its rate
 		}
 		args := strings.Fields(duration(seconds) + " --publishers 2 --consumers 2 " + row.args)

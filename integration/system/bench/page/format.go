@@ -32,6 +32,8 @@ var units = map[results.Figure]string{
 	results.BytesStored:     "bytes stored",
 	results.BytesFetched:    "bytes fetched",
 	results.BytesSent:       "bytes sent",
+	results.LinkBytes:       "bytes between nodes",
+	results.DiskBytes:       "bytes written",
 	results.SentRate:        "kB sent a second",
 	results.Elapsed:         "seconds",
 	results.LongestWait:     "longest wait, s",

@@ -63,6 +63,8 @@ const (
 	BytesStored     Figure = "bytes_stored_per_message"
 	BytesFetched    Figure = "bytes_fetched_per_message"
 	BytesSent       Figure = "bytes_sent_per_message"
+	LinkBytes       Figure = "bytes_between_nodes_per_byte" // of payload
+	DiskBytes       Figure = "bytes_written_per_byte"       // by one node, for a byte of payload
 	SentRate        Figure = "sent_kb_per_second"
 	Elapsed         Figure = "seconds"
 	LongestWait     Figure = "longest_wait_seconds" // at most WaitLimit

@@ -125,6 +125,7 @@ var parts = []part{
 		trial:     "-scale 0.1",
 	},
 
+	{name: "bytes", benchmark: "Bytes.*", needs: []*need{superuser, rabbitMQ, kafka}},
 	{name: "perftest", benchmark: "PerfTest", needs: []*need{rabbitMQ, perfTest}},
 	{name: "consuming", benchmark: "Consuming", trial: "-backlog 20000"},
 	{name: "restarts", benchmark: "RollingRestart", needs: []*need{rabbitMQ}, trial: "-backlog 20000"},
