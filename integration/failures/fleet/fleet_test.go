@@ -199,7 +199,7 @@ func TestFleetDoesNotProlongAMemoryAlarm(t *testing.T) {
 	_, err := ch.QueueDeclare("flood", false, true, false, false, nil)
 	harness.Must(t, err)
 
-	message := amqp.Publishing{Body: make([]byte, 1<<20), DeliveryMode: amqp.Persistent}
+	message := amqp.Publishing{Body: harness.Incompressible(1 << 20), DeliveryMode: amqp.Persistent}
 	for !b.HasAlarm(t) {
 		confirm, err := ch.PublishWithDeferredConfirm("", "flood", false, false, message)
 		harness.Must(t, err)

@@ -30,7 +30,7 @@ func TestDiskFull(t *testing.T) {
 	}
 	var last *amqp.DeferredConfirmation
 	for range backlog {
-		last = p.publish(t, "drained", make([]byte, 1000))
+		last = p.publish(t, "drained", harness.Incompressible(1000))
 	}
 	p.publish(t, "purged", nil)
 	confirmed(t, last)
@@ -117,7 +117,7 @@ func TestBlockedWorker(t *testing.T) {
 	}
 	for range 10 {
 		if _, err := ch.PublishWithDeferredConfirm("", "out", false, false,
-			amqp.Publishing{Body: make([]byte, 20<<10)}); err != nil {
+			amqp.Publishing{Body: harness.Incompressible(20 << 10)}); err != nil {
 			break
 		}
 	}

@@ -1,7 +1,6 @@
 package pressure
 
 import (
-	"crypto/rand"
 	"fmt"
 	"path/filepath"
 	"testing"
@@ -26,12 +25,6 @@ func declareInGroups(t *testing.T, p *producer, count, groups int) (queues []str
 		queues = append(queues, q.Name)
 	}
 	return queues
-}
-
-func incompressible(size int) []byte {
-	body := make([]byte, size)
-	_, _ = rand.Read(body) // never fails
-	return body
 }
 
 // consumeAll acknowledges count messages of each queue.
@@ -105,10 +98,10 @@ func TestConsumingTheBacklogEndsTheDiskAlarm(t *testing.T) {
 			harness.Must(t, err)
 			for range each {
 				for _, queue := range queues {
-					p.publish(t, queue, incompressible(size))
+					p.publish(t, queue, harness.Incompressible(size))
 				}
 				p.publish(t, "waiting", nil)
-				confirmed(t, p.publish(t, "kept", incompressible(size+size/4)))
+				confirmed(t, p.publish(t, "kept", harness.Incompressible(size+size/4)))
 			}
 			s.fill(t, 150<<20)
 
@@ -137,7 +130,7 @@ func TestHistoryInManySegmentsEndsTheDiskAlarm(t *testing.T) {
 			queues := declareInGroups(t, p, count, 1)
 			for range each {
 				for _, queue := range queues {
-					confirmed(t, p.publish(t, queue, incompressible(size)))
+					confirmed(t, p.publish(t, queue, harness.Incompressible(size)))
 				}
 			}
 			s.consumeAll(t, each, queues...)
@@ -157,7 +150,7 @@ func TestOneLowDiskOfThreeDeletesNoHistory(t *testing.T) {
 	p := newProducer(t, s.Addresses)
 	harness.Declare(t, p.ch, "jobs")
 	for range mebibytes {
-		confirmed(t, p.publish(t, "jobs", incompressible(1<<20)))
+		confirmed(t, p.publish(t, "jobs", harness.Incompressible(1<<20)))
 	}
 	s.consumeAll(t, mebibytes, "jobs")
 
@@ -174,7 +167,7 @@ func TestRestartBesideALowDiskDeletesNoHistory(t *testing.T) {
 	p := newProducer(t, s.Addresses)
 	harness.Declare(t, p.ch, "jobs")
 	for range mebibytes {
-		confirmed(t, p.publish(t, "jobs", incompressible(1<<20)))
+		confirmed(t, p.publish(t, "jobs", harness.Incompressible(1<<20)))
 	}
 	s.consumeAll(t, mebibytes, "jobs")
 
@@ -201,13 +194,13 @@ func TestDueJobsThatFanOutPassTheDiskAlarm(t *testing.T) {
 				harness.Must(t, p.ch.QueueBind(queue, "", "later", false, nil))
 			}
 			for range c.earlierJobs {
-				harness.PublishConfirmed(t, p.ch, "later", "", amqp.Publishing{Body: incompressible(1 << 20)})
+				harness.PublishConfirmed(t, p.ch, "later", "", amqp.Publishing{Body: harness.Incompressible(1 << 20)})
 			}
 			for _, volume := range s.volumes { // filling is slow, and must be done before the jobs are due
 				fill(t, volume, 450<<20)
 			}
 			for range jobs {
-				job := amqp.Publishing{Body: incompressible(1 << 20), Headers: amqp.Table{"x-delay": 40_000}}
+				job := amqp.Publishing{Body: harness.Incompressible(1 << 20), Headers: amqp.Table{"x-delay": 40_000}}
 				harness.PublishConfirmed(t, p.ch, "later", "", job)
 			}
 

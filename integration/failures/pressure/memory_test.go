@@ -23,7 +23,7 @@ func TestMemoryAlarm(t *testing.T) {
 	harness.Declare(t, p.ch, "bound", "a.b")
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 	const most = 1000 // MiB
-	body := make([]byte, 1<<20)
+	body := harness.Incompressible(1 << 20)
 	var sent []*amqp.DeferredConfirmation
 	for notified := false; !notified && len(sent) < most; {
 		sent = append(sent, p.publish(t, "flood", body))

@@ -23,7 +23,7 @@ func nonDurable(t *testing.T, ch *amqp.Channel, name string, exclusive bool, arg
 // publishMiB publishes n numbered messages of 1 MiB and waits for each confirm.
 func publishMiB(t *testing.T, p *producer, exchange, key string, n int) {
 	t.Helper()
-	body := make([]byte, 1<<20)
+	body := harness.Incompressible(1 << 20)
 	for i := range n {
 		binary.BigEndian.PutUint32(body, uint32(i))
 		harness.PublishConfirmed(t, p.ch, exchange, key, amqp.Publishing{Body: body})
@@ -195,7 +195,7 @@ func TestNonDurableBacklogRaisesDiskAlarm(t *testing.T) {
 	nonDurable(t, p.ch, "backlog", false, nil)
 	_, ch := b.DialAMQP(t)
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
-	body := make([]byte, 1<<20)
+	body := harness.Incompressible(1 << 20)
 	var last *amqp.DeferredConfirmation
 	sent := 0
 	for blocked := false; !blocked; sent++ {

@@ -59,7 +59,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	}
 	var last *amqp091.DeferredConfirmation
 	for range backlog {
-		last = p.publish(t, "drained", make([]byte, 1000))
+		last = p.publish(t, "drained", harness.Incompressible(1000))
 	}
 	confirmed(t, last)
 	confirmed(t, p.publish(t, "purged", nil))
@@ -111,7 +111,7 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 			t.Fatalf("no alarm after %d messages", len(all))
 		}
 
-		body := make([]byte, 256<<10)
+		body := harness.Incompressible(256 << 10)
 		binary.BigEndian.PutUint64(body, uint64(len(all)))
 		all = append(all, p.publish(t, "flood", body))
 		if i := len(all) - window; i >= 0 {

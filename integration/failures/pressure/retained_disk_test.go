@@ -2,7 +2,6 @@ package pressure
 
 import (
 	"bytes"
-	"crypto/rand"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -23,16 +22,10 @@ const mebibyte = 1 << 20
 // shortLog makes a few MiB worth a checkpoint.
 var shortLog = []string{"--storage-flush-size", "8MiB"}
 
-func noise(size int) []byte {
-	b := make([]byte, size)
-	rand.Read(b)
-	return b
-}
-
 // retainPictures retains size bytes on each of the topics cam/0 to cam/count-1.
 func retainPictures(t *testing.T, at harness.Addresses, count, size int) {
 	t.Helper()
-	camera, picture := at.DialMQTT(t, harness.Name("camera")), noise(size)
+	camera, picture := at.DialMQTT(t, harness.Name("camera")), harness.Incompressible(size)
 	var tokens []mqtt.Token
 	for i := range count {
 		tokens = append(tokens, camera.Publish(fmt.Sprint("cam/", i), 1, true, picture))
@@ -166,7 +159,7 @@ func TestKafkaTopicThatFillsTheDiskIsNamed(t *testing.T) {
 	b := harness.Start(t, append(shortLog, "--data", dir+"/data", "--disk-low", "64MiB")...)
 	producer := b.DialKafka(t, kgo.DefaultProduceTopic("events"), kgo.AllowAutoTopicCreation())
 	for range 200 {
-		harness.Must(t, producer.ProduceSync(t.Context(), kgo.SliceRecord(noise(mebibyte/2))).FirstErr())
+		harness.Must(t, producer.ProduceSync(t.Context(), kgo.SliceRecord(harness.Incompressible(mebibyte/2))).FirstErr())
 	}
 
 	fillUntilProblem(t, b.Addresses, "Topic 'events' keeps about", 56*mebibyte, dir)
@@ -186,7 +179,7 @@ func TestRetainedImageCrossesBetweenNodesOnce(t *testing.T) {
 	publisher := leader.DialMQTT(t, "release")
 
 	for range 2 { // the second version must replace the one that the follower has read
-		image := noise(size)
+		image := harness.Incompressible(size)
 		harness.WaitToken(t, publisher.Publish("firmware", 1, true, image))
 		before := leader.SentBytes()
 

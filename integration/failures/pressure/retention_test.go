@@ -33,7 +33,7 @@ func TestRetentionIsAContract(t *testing.T) {
 		kept = append(kept, topic)
 	}
 
-	p, body := newProducer(t, b.Addresses), make([]byte, 2<<20)
+	p, body := newProducer(t, b.Addresses), harness.Incompressible(2<<20)
 	harness.Must(t, p.ch.Qos(1, 0, false))
 	for queue, args := range map[string]amqp.Table{
 		"stream":  {"x-queue-type": "stream"},

@@ -51,7 +51,7 @@ func TestStatusNamesBacklogsAndAGreetingSubscriberDrainsItsOwn(t *testing.T) {
 	camera := b.DialMQTT(t, "camera")
 	var last mqtt.Token
 	for range count {
-		last = camera.Publish("camera/1", 1, false, make([]byte, size))
+		last = camera.Publish("camera/1", 1, false, harness.Incompressible(size))
 	}
 	harness.WaitToken(t, last)
 	named := func() string {

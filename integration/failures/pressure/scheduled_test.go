@@ -135,7 +135,7 @@ func TestDueJobsOfSeveralTimesTheReserveReachTheirQueue(t *testing.T) {
 			_, err := p.ch.QueueDeclare("jobs", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 			harness.Must(t, err)
 
-			body := make([]byte, 1<<20)
+			body := harness.Incompressible(1 << 20)
 			schedule := func(after time.Duration) {
 				_, _ = rand.Read(body) // never fails
 				at := amqp.Table{"x-opt-delivery-time": time.Now().Add(after).UnixMilli()}
@@ -201,7 +201,7 @@ func TestBridgeWithLargePublishesDrainsItsBacklog(t *testing.T) {
 			wait.For(t, "the alarm", func() bool { return s.HasAlarm(t) })
 
 			for id := range uint16(inFlight) {
-				frame := wire.Frame{Version: wire.V5, Topic: []byte("up"), QoS: 1, ID: id + 1, Payload: make([]byte, size)}
+				frame := wire.Frame{Version: wire.V5, Topic: []byte("up"), QoS: 1, ID: id + 1, Payload: harness.Incompressible(size)}
 				packet, _, _ := frame.Append(nil)
 				bridge.Send(packet)
 			}
@@ -237,7 +237,7 @@ func TestBridgeThatKeepsSendingQoS0DrainsItsBacklog(t *testing.T) {
 			wait.For(t, "the alarm", func() bool { return b.HasAlarm(t) })
 
 			blocked, _, _ := (&wire.Frame{Version: wire.V5, Topic: []byte("up"), QoS: 1, ID: 1}).Append(nil)
-			reading, _, _ := (&wire.Frame{Version: wire.V5, Topic: []byte("up"), Payload: make([]byte, size)}).Append(nil)
+			reading, _, _ := (&wire.Frame{Version: wire.V5, Topic: []byte("up"), Payload: harness.Incompressible(size)}).Append(nil)
 			bridge.Send(blocked)
 			for range 20_000 {
 				bridge.Send(reading)

@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -69,7 +68,7 @@ func onLargeVolumes(t *testing.T, free int64, test func(*testing.T, smallNodes))
 func publishJobs(t *testing.T, p *producer, queue string, count int) {
 	t.Helper()
 	for range count {
-		confirmed(t, p.publish(t, queue, incompressible(mib)))
+		confirmed(t, p.publish(t, queue, harness.Incompressible(mib)))
 	}
 }
 
@@ -215,7 +214,7 @@ func TestVolumeWithoutInodesCountsAsFull(t *testing.T) {
 			go func() { // the client blocks during the alarm
 				var err error
 				for i := 0; i < 300 && err == nil; i++ { // enough for three files of the key-value store
-					token := device.Publish("state", 1, true, strings.Repeat("x", 40_000))
+					token := device.Publish("state", 1, true, harness.Incompressible(40_000))
 					token.Wait()
 					err = token.Error()
 				}

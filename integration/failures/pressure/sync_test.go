@@ -75,7 +75,7 @@ func TestSlowSync(t *testing.T) {
 	begin := time.Now()
 	var all []*amqp091.DeferredConfirmation
 	for range 12 { // enough for several fsyncs, without blocking the client's heartbeats
-		all = append(all, p.publish(t, "q", make([]byte, 1<<20)))
+		all = append(all, p.publish(t, "q", harness.Incompressible(1<<20)))
 	}
 	for _, c := range all {
 		confirmed(t, c)
@@ -102,7 +102,7 @@ func TestPublishersWaitForAStalledDisk(t *testing.T) {
 	_, admin := n.at.DialAMQP(t)
 	harness.Declare(t, admin, "q", "q")
 
-	body := make([]byte, size)
+	body := harness.Incompressible(size)
 	var publishers []func() error
 	for i := range clients {
 		_, ch := n.at.DialAMQP(t)
@@ -173,7 +173,7 @@ func TestWaitingPublishEndsWithItsConnection(t *testing.T) {
 		},
 	})
 
-	image := camera.Publish("q", 1, false, make([]byte, 3*size))
+	image := camera.Publish("q", 1, false, harness.Incompressible(3*size))
 	harness.Receive(t, stalled)
 
 	old := device.Publish("q", 1, false, "old")

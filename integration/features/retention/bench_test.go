@@ -42,7 +42,7 @@ func passMessages(b *testing.B, isStuck bool) {
 
 	inFlight := make(chan struct{}, window)
 	go func() {
-		bodies := noise(mib + 100)
+		bodies := harness.Incompressible(mib + 100)
 		for n := range *messages {
 			inFlight <- struct{}{}
 			p := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: bodies[n*100%mib:][:100]}

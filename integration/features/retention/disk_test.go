@@ -149,7 +149,7 @@ func TestSharedSubscriptionKeepsOnlyItsOpenQoS2Delivery(t *testing.T) {
 	harness.WaitToken(t, writer.Publish("tasks", 2, false, stuckBody))
 	harness.Receive(t, got)
 	for range traffic / messageSize {
-		harness.WaitToken(t, writer.Publish("tasks", 2, false, noise(messageSize)))
+		harness.WaitToken(t, writer.Publish("tasks", 2, false, harness.Incompressible(messageSize)))
 		harness.Receive(t, got).Ack()
 	}
 	s.awaitSmall()

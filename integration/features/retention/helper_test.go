@@ -4,7 +4,6 @@ package retention
 
 import (
 	"bytes"
-	"crypto/rand"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -29,15 +28,8 @@ const (
 
 var (
 	smallLimits = []string{"--retention-budget", "4MiB", "--storage-flush-size", "4MiB"}
-	stuckBody   = append([]byte("the stuck job "), noise(3000)...)
+	stuckBody   = append([]byte("the stuck job "), harness.Incompressible(3000)...)
 )
-
-// noise returns incompressible bytes.
-func noise(size int) []byte {
-	b := make([]byte, size)
-	_, _ = rand.Read(b) // never fails
-	return b
-}
 
 // site is a cluster with small limits, and a client of its first node.
 type site struct {
@@ -112,7 +104,7 @@ func (s *site) work(total int, exchange string, p amqp.Publishing, queues ...str
 	}
 
 	for range total / messageSize {
-		p.Body = noise(messageSize)
+		p.Body = harness.Incompressible(messageSize)
 		s.publish(exchange, p)
 		for _, queue := range queues {
 			d := s.get(s.ch, queue)

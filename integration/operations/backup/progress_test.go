@@ -21,7 +21,7 @@ func TestProgress(t *testing.T) {
 
 	harness.Declare(t, ch, "q")
 	must(t, ch.Confirm(false))
-	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: make([]byte, 2<<20), DeliveryMode: amqp.Persistent})
+	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: harness.Incompressible(2 << 20), DeliveryMode: amqp.Persistent})
 	dir := filepath.Join(t.TempDir(), "backup")
 
 	// harness.Command would leave the progress out. The 3 MiB are the message and a log file of 1 MiB.

@@ -22,7 +22,7 @@ func TestPurgedQueueShowsItsSizeUntilSettledRecordsAreDeleted(t *testing.T) {
 	harness.Must(t, err)
 	publish := func(n int) {
 		for range n {
-			harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: make([]byte, size)})
+			harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: harness.Incompressible(size)})
 		}
 	}
 

@@ -110,7 +110,7 @@ func fillMemory(t *testing.T, n *harness.Node) (free func()) {
 	harness.Must(t, ch.QueueBind("filler", "filler", "amq.topic", false, nil))
 
 	background(t, func() {
-		message := amqp.Publishing{Body: make([]byte, 1<<20)}
+		message := amqp.Publishing{Body: harness.Incompressible(1 << 20)}
 		for publish(t.Context(), ch, "filler", message) == nil {
 		}
 	})

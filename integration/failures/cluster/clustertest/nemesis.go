@@ -268,7 +268,7 @@ func publishLarge(n *harness.Node) error {
 		return err
 	}
 
-	large := amqp.Publishing{Body: Incompressible(6 << 20), DeliveryMode: amqp.Persistent}
+	large := amqp.Publishing{Body: harness.Incompressible(6 << 20), DeliveryMode: amqp.Persistent}
 	confirm, err := conn.Channel.PublishWithDeferredConfirm("", queue, false, false, large)
 	if err != nil {
 		return err

@@ -1,7 +1,6 @@
 package clustertest
 
 import (
-	"math/rand/v2"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
@@ -22,11 +21,4 @@ func (a *Fixture) ClearFaults(nodes ...*harness.Node) {
 	for _, n := range nodes {
 		a.Must(n.ClearFaults(), "clear faults of node %d", n.ID)
 	}
-}
-
-// Incompressible returns random bytes.
-func Incompressible(size int) []byte {
-	b := make([]byte, size)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
-	return b
 }

@@ -62,7 +62,7 @@ func killDuringFlush(t *testing.T, victim *harness.Node, ch *amqp.Channel) {
 	})
 
 	for !killed.Load() {
-		harness.PublishConfirmed(t, ch, "", "single", amqp.Publishing{Body: clustertest.Incompressible(3000)})
+		harness.PublishConfirmed(t, ch, "", "single", amqp.Publishing{Body: harness.Incompressible(3000)})
 	}
 }
 

@@ -104,7 +104,7 @@ func TestFollowerCatchesUpOverANarrowLink(t *testing.T) {
 			stop(a, follower)
 			for range c.count {
 				harness.PublishConfirmed(t, client.Channel, "", "files", amqp.Publishing{
-					Body:         clustertest.Incompressible(c.size),
+					Body:         harness.Incompressible(c.size),
 					DeliveryMode: amqp.Persistent,
 				})
 			}
@@ -124,7 +124,7 @@ func TestLargeMessageIsForwardedOverANarrowLink(t *testing.T) {
 	slow.Skip(t)
 	a := clustertest.NewIdleCluster(t, harness.ClusterConfig{Nodes: 4, DataGroups: 1, Network: true})
 	leader, edge := a.Leader(), withoutReplica(a, harness.HomeGroup)
-	body := clustertest.Incompressible(8 << 20)
+	body := harness.Incompressible(8 << 20)
 	for _, n := range a.Without(edge) {
 		a.Cluster.Net.Set(n.ID, edge.ID, harness.Link{Rate: 8 * clustertest.Megabit})
 	}

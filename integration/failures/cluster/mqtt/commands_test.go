@@ -32,7 +32,7 @@ func TestCommandIsSentToOneDataGroup(t *testing.T) {
 		}
 		return sum
 	}
-	body := string(clustertest.Incompressible(size))
+	body := string(harness.Incompressible(size))
 	backend := clustertest.ResumeSession(t, c.Nodes[0].Addresses, "backend")
 
 	before := sentBytes()

@@ -114,7 +114,7 @@ func TestGrowToSixNodes(t *testing.T) {
 		for range messages {
 			harness.PublishConfirmed(t, c.Channel, "", names[0], amqp.Publishing{
 				DeliveryMode: amqp.Persistent,
-				Body:         make([]byte, size),
+				Body:         harness.Incompressible(size),
 			})
 		}
 	}

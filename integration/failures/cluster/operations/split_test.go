@@ -173,7 +173,7 @@ func TestReplicaThatMissesSplits(t *testing.T) {
 func (s *splitClients) fill(mib int, queues ...string) {
 	ch := s.channel(s.near)
 	harness.Must(s.T, ch.Confirm(false))
-	body := make([]byte, 256<<10)
+	body := harness.Incompressible(256 << 10)
 	for range 4 * mib {
 		for _, queue := range queues {
 			harness.PublishConfirmed(s.T, ch, "", queue, amqp.Publishing{Body: body})

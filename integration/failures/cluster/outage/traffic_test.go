@@ -118,7 +118,7 @@ func (c *traffic) dialKafka(options ...kgo.Opt) *kgo.Client {
 func (c *traffic) label() string { return fmt.Sprintf("round %4d", c.rounds) }
 
 func (c *traffic) body() []byte {
-	body := clustertest.Incompressible(messageBytes)
+	body := harness.Incompressible(messageBytes)
 	copy(body, c.label())
 	return body
 }

@@ -11,7 +11,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/trivium-mq/trivium/integration/failures/cluster/clustertest"
 	"github.com/trivium-mq/trivium/integration/support/harness"
 	"github.com/trivium-mq/trivium/integration/support/harness/link"
 	"github.com/trivium-mq/trivium/integration/support/wait"
@@ -108,7 +107,7 @@ func wantRefusedStart(t *testing.T, n *harness.Node, reason string) {
 
 // message returns a persistent message with a number, and a body of the given size.
 func message(number, size int) amqp.Publishing {
-	return amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: strconv.Itoa(number), Body: clustertest.Incompressible(size)}
+	return amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: strconv.Itoa(number), Body: harness.Incompressible(size)}
 }
 
 // fill declares a queue, and publishes the numbers below count to it.
