@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -39,6 +40,7 @@ type burstCell struct {
 }
 
 func TestStoppingWriterLosesNoMessageOfABurst(t *testing.T) {
+	slow.Skip(t)
 	t.Parallel()
 	node := harness.Start(t)
 
