@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/protocols/flow"
+	"github.com/trivium-mq/trivium/protocols/listener/buffers"
 )
 
 // Request size limits in bytes.
@@ -104,7 +104,7 @@ func (f *frameReader) body(size int) ([]byte, error) {
 
 // borrow returns a copy of buf with a capacity of size bytes, in a buffer that all connections reuse.
 func (f *frameReader) borrow(buf []byte, size int) []byte {
-	grown := append(flow.NewBuffer(size), buf...)
+	grown := append(buffers.New(size), buf...)
 	f.release()
 	f.borrowed = grown
 	return grown[:len(buf):size]
@@ -112,7 +112,7 @@ func (f *frameReader) borrow(buf []byte, size int) []byte {
 
 // release ends the use of the last frame.
 func (f *frameReader) release() {
-	flow.Recycle(f.borrowed)
+	buffers.Recycle(f.borrowed)
 	f.borrowed = nil
 }
 

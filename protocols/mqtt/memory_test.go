@@ -8,7 +8,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
-	"github.com/trivium-mq/trivium/protocols/flow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -215,7 +214,7 @@ func TestPromptReaderOfAnotherNodeGetsMoreCredit(t *testing.T) {
 		remote, prompt bool
 		used, want     int
 	}{
-		"remote and prompt":       {remote: true, prompt: true, want: flow.RemoteCreditFactor * usual},
+		"remote and prompt":       {remote: true, prompt: true, want: remoteCreditFactor * usual},
 		"local":                   {prompt: true, want: usual},
 		"slow":                    {remote: true, want: usual},
 		"most of the budget used": {remote: true, prompt: true, used: limit / 4 * 3, want: usual},

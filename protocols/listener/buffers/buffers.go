@@ -1,4 +1,5 @@
-package flow
+// Package buffers lets the connections of all protocols reuse large buffers. It is safe for concurrent use.
+package buffers
 
 import (
 	"math/bits"
@@ -18,17 +19,20 @@ const (
 // empties them when the load ends.
 var bufferPools [maxPooledShift - minPooledShift + 1]sync.Pool
 
+// IsPooled reports whether buffers for size bytes are reused.
+func IsPooled(size int) bool { return size > minPooled/2 && size <= maxPooled }
+
 // Resize returns a copy of b with a capacity of at least size, and recycles b. The capacity is
 // less than twice size.
 func Resize(b []byte, size int) []byte {
-	resized := append(NewBuffer(size), b...)
+	resized := append(New(size), b...)
 	Recycle(b)
 	return resized
 }
 
-// NewBuffer returns an empty buffer with a capacity of at least size, and less than twice that.
-func NewBuffer(size int) []byte {
-	if size <= minPooled/2 || size > maxPooled {
+// New returns an empty buffer with a capacity of at least size, and less than twice that.
+func New(size int) []byte {
+	if !IsPooled(size) {
 		return make([]byte, 0, size)
 	}
 	shift := bits.Len(uint(size - 1))
