@@ -139,6 +139,15 @@ func KeyOfName(name string) string { return strings.ReplaceAll(name, "/", ".") }
 // not separate levels.
 func KeyIsName(key string) bool { return strings.IndexByte(key, '/') >= 0 }
 
+// HeaderStatedTopic is the AMQP header with the topic of an MQTT publish whose routing key may not show it.
+const HeaderStatedTopic = "x-mqtt-topic"
+
+// IsForwardedPublish reports whether an AMQP publish is the form in which a shovel forwards an MQTT publish to a Trivium:
+// both its routing key and stated, its HeaderStatedTopic, are the topic. It is routed and delivered like the original.
+func IsForwardedPublish(exchange, key string, stated []byte) bool {
+	return len(stated) > 0 && string(stated) == key && exchange == ExchangeTopic && KeyIsName(key)
+}
+
 // NameOfKey returns the MQTT topic name of a key published to ExchangeTopic.
 func NameOfKey(key string) string {
 	if strings.ContainsAny(key, ".*") && !KeyIsName(key) {

@@ -1303,6 +1303,10 @@ paths:
           in: query
           description: path or path=value in a JSON payload.
           schema: {type: array, items: {type: string}}
+        - name: where
+          in: query
+          description: An expression as in SQL's WHERE, such as value > 80 or kind = 'vibration'.
+          schema: {type: string}
         - {name: since, in: query, description: An RFC 3339 time., schema: {type: string}}
         - name: until
           in: query
@@ -1960,6 +1964,10 @@ paths:
           in: query
           description: path or path=value in a JSON payload.
           schema: {type: array, items: {type: string}}
+        - name: where
+          in: query
+          description: An expression as in SQL's WHERE, such as value > 80 or kind = 'vibration'.
+          schema: {type: string}
         - {name: since, in: query, description: An RFC 3339 time., schema: {type: string}}
         - name: until
           in: query
@@ -2033,6 +2041,10 @@ paths:
           in: query
           description: path or path=value in a JSON payload.
           schema: {type: array, items: {type: string}}
+        - name: where
+          in: query
+          description: An expression as in SQL's WHERE, such as value > 80 or kind = 'vibration'.
+          schema: {type: string}
         - {name: since, in: query, description: An RFC 3339 time., schema: {type: string}}
         - name: until
           in: query
@@ -2142,6 +2154,55 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/MemoryList'}}}
         default: {$ref: '#/components/responses/Error'}
+  /api/mqtt/links:
+    get:
+      operationId: getMqttLinks
+      tags: [MQTT]
+      summary: List the links of other brokers
+      description: Needs the tag management. Refuses unknown input. A link is a retained message on $SYS/broker/connection/ID/state. Without the tag monitoring, the list has the links whose topics the user may read.
+      parameters:
+        - {$ref: '#/components/parameters/page'}
+        - {$ref: '#/components/parameters/page_size'}
+        - {$ref: '#/components/parameters/name'}
+        - {$ref: '#/components/parameters/use_regex'}
+        - {$ref: '#/components/parameters/sort'}
+        - {$ref: '#/components/parameters/sort_reverse'}
+        - {$ref: '#/components/parameters/columns'}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/BrokerLinkList'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/mqtt/links/{vhost}:
+    get:
+      operationId: getMqttLinksByVhost
+      tags: [MQTT]
+      summary: List the links of other brokers, for one tenant
+      description: Needs the tag management. Refuses unknown input. A link is a retained message on $SYS/broker/connection/ID/state. Without the tag monitoring, the list has the links whose topics the user may read.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - {$ref: '#/components/parameters/page'}
+        - {$ref: '#/components/parameters/page_size'}
+        - {$ref: '#/components/parameters/name'}
+        - {$ref: '#/components/parameters/use_regex'}
+        - {$ref: '#/components/parameters/sort'}
+        - {$ref: '#/components/parameters/sort_reverse'}
+        - {$ref: '#/components/parameters/columns'}
+      responses:
+        "200":
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/BrokerLinkList'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/mqtt/links/{vhost}/{name}:
+    delete:
+      operationId: deleteMqttLinksByVhostByName
+      tags: [MQTT]
+      summary: Delete the link of a retired broker
+      description: Needs the tag management. Refuses unknown input. Deletes the retained message of the link, which needs the permission to publish to its topic.
+      parameters:
+        - {$ref: '#/components/parameters/vhost'}
+        - {name: name, in: path, required: true, schema: {type: string}}
+      responses: {"204": {description: Done}, default: {$ref: '#/components/responses/Error'}}
   /api/mqtt/retained-topics/{vhost}:
     get:
       operationId: getMqttRetainedTopicsByVhost
@@ -2651,7 +2712,7 @@ paths:
       operationId: putParametersShovelByVhostByName
       tags: [Routes and shovels]
       summary: Create or change a shovel
-      description: Needs the tag policymaker. Ignores unknown input. Another broker or a webhook needs the tag administrator. The value has the keys of RabbitMQ's dynamic shovels, and src-filter, which is a MessageFilter. A webhook has an http or https dest-uri, and may have dest-secret, dest-headers, dest-concurrency, dest-max-attempts, dest-timeout, dest-cacertfile, dest-certfile and dest-keyfile.
+      description: Needs the tag policymaker. Ignores unknown input. Another broker or a webhook needs the tag administrator. The value has the keys of RabbitMQ's dynamic shovels, src-filter, which is a MessageFilter, otherwise-queue and state-topic. A webhook has an http or https dest-uri, and may have dest-secret, dest-headers, dest-concurrency, dest-max-attempts, dest-timeout, dest-cacertfile, dest-certfile and dest-keyfile.
       parameters:
         - {$ref: '#/components/parameters/vhost'}
         - {name: name, in: path, required: true, schema: {type: string}}
@@ -5352,6 +5413,23 @@ components:
       properties:
         arguments: {type: object, nullable: true, additionalProperties: true}
         routing_key: {type: string}
+    BrokerLink:
+      type: object
+      properties:
+        name: {type: string, description: the ID in the topic}
+        since: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
+        state:
+          type: string
+          description: up, down, or unknown if the payload is neither 1 nor 0
+        vhost: {type: string}
+    BrokerLinkList:
+      oneOf:
+        - {type: array, items: {$ref: '#/components/schemas/BrokerLink'}}
+        - allOf:
+            - {$ref: '#/components/schemas/Page'}
+            - type: object
+              properties:
+                items: {type: array, items: {$ref: '#/components/schemas/BrokerLink'}}
     BrowsedMessage:
       type: object
       properties:
@@ -6730,6 +6808,10 @@ components:
           description: trace is a W3C traceparent or its trace ID. The traceparent header has the same trace ID.
           x-omitempty: true
         until: {type: integer, format: int64, x-omitempty: true}
+        where:
+          type: string
+          description: where is an expression in the spelling of SQL's WHERE, such as "value > 80 or kind = 'vibration'". It must be true, and not unknown.
+          x-omitempty: true
     MessageStats:
       type: object
       properties:
@@ -7936,7 +8018,7 @@ components:
         filter: {$ref: '#/components/schemas/MessageFilter'}
         filtered:
           type: integer
-          description: copies that did not match the filter
+          description: messages that did not match the filter
           maximum: 18446744073709552000
           minimum: 0
         forwarded: {type: integer, maximum: 18446744073709552000, minimum: 0}
@@ -7949,6 +8031,10 @@ components:
         looped: {type: integer, maximum: 18446744073709552000, minimum: 0}
         name: {type: string}
         node: {type: string, x-omitempty: true}
+        otherwise_queue:
+          type: string
+          description: otherwise_queue gets the messages that the filter does not select. It is in the tenant of the dead-letter queue.
+          x-omitempty: true
         outlives_user: {type: boolean}
         reason: {type: string, x-omitempty: true}
         refused: {type: integer, maximum: 18446744073709552000, minimum: 0}
@@ -7960,6 +8046,7 @@ components:
         src_topic: {type: string, x-omitempty: true}
         src_uri: {type: string}
         state: {type: string}
+        state_topic: {type: string, description: at the other MQTT broker, x-omitempty: true}
         target_dropped:
           type: integer
           description: target_dropped counts the messages that the length limit of a target queue has dropped or dead-lettered during a move, redrive or replay. They may be its own or others.

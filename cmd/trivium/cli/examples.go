@@ -30,6 +30,7 @@ var examples = map[string][]string{
 	"group rewind":         {"group rewind analytics start --topic orders", "group rewind analytics 2h"},
 	"identity restore":     {"identity restore ext:oidc:anna"},
 	"identity revoke":      {"identity revoke ext:oidc:anna --dry-run"},
+	"link delete":          {"link delete porto"},
 	"log-level":            {"log-level debug --node 2"},
 	"permission clear":     {"permission clear billing --tenant shop"},
 	"permission set":       {`permission set billing '^invoices\.' '^invoices\.' '.*'`},

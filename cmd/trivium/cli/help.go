@@ -17,7 +17,7 @@ var commandGroups = []struct {
 	{"Run a node", []string{"demo", "serve", "config", "health", "hash-password"}},
 	{"Send and read messages", []string{"pub", "sub", "bench"}},
 	{"Manage queues, topics and routing", []string{
-		"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "policy", "definitions",
+		"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "link", "policy", "definitions",
 	}},
 	{"Inspect clients", []string{"connection", "channel", "consumer", "session", "transaction"}},
 	{"Find out what is wrong", []string{"status", "find", "explain", "trace", "log-level", "debug"}},

@@ -29,7 +29,7 @@ type Retention struct {
 func (c *Config) Limits() broker.Limits {
 	return broker.Limits{
 		Topology: topology.Limits{Routes: c.Topics.MaxRoutes},
-		Retained: retained.Limits{Messages: c.MQTT.MaxRetainedMessages, Bytes: int64(c.MQTT.MaxRetainedBytes)},
+		Retained: retained.Limits{Messages: c.MQTT.MaxRetainedMessages, Bytes: int64(c.MQTT.MaxRetainedBytes), Links: c.MQTT.MaxLinks},
 		Sessions: session.Limits{
 			BacklogBytes:        int64(c.MQTT.MaxBacklogBytes),
 			BacklogMessages:     int64(c.MQTT.MaxBacklogMessages),

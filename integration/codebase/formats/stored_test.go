@@ -189,6 +189,33 @@ func TestReadsStoredDirectory(t *testing.T) {
 	}
 }
 
+// A node of version 2 would ignore these settings, and for example move a whole queue.
+func TestRequestsOfVersion3WaitForFinalize(t *testing.T) {
+	node := startNode(t, harness.Binary(t), Unpack(t, version.V2, "node"))
+	run := func(code int, command, want string) {
+		t.Helper()
+		harness.ExpectOutput(t, code, append(strings.Fields(command), "--url", "http://"+node.HTTP), want)
+	}
+	run(0, "queue create from", "")
+	run(0, "queue create to", "")
+	commands := []string{
+		"queue search from --where a=1", "find --where a=1", "queue move from to --where a=1", "queue redrive from --where a=1",
+		"queue replay from to --yes --where a=1", "shovel set where src-exchange=amq.fanout dest-queue=to --where a=1",
+		"shovel set otherwise src-queue=from dest-queue=to --field a=1 --otherwise rest",
+		"shovel set state --stopped src-queue=from dest-uri=mqtt://" + node.MQTT + " state-topic=state",
+		"route set dollar from $a/{key}",
+	}
+
+	for _, command := range commands {
+		run(1, command, "needs cluster version 3")
+	}
+
+	run(0, "cluster finalize", "")
+	for _, command := range commands {
+		run(0, command, "")
+	}
+}
+
 func TestRestoresStoredBackup(t *testing.T) {
 	slow.Skip(t)
 	for _, v := range Versions() {

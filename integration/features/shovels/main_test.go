@@ -61,7 +61,7 @@ func (a api) shovel(value object) string {
 }
 
 type status struct {
-	State, Reason              string
+	State, Reason, Warning     string
 	LastError                  string `json:"last_error"`
 	Forwarded, Refused, Looped int
 	Unroutable, Filtered       int

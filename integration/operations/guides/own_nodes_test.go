@@ -41,6 +41,13 @@ func TestClusterGuideWorks(t *testing.T) {
 	followWithOwnNodes(t, read(t, "../../../docs/guides/cluster.md"))
 }
 
+func TestRemoteSitesGuideWorks(t *testing.T) {
+	slow.Skip(t)
+	harness.NeedProgram(t, "bash", "openssl")
+
+	followWithOwnNodes(t, read(t, "../../../docs/guides/remote-sites.md"))
+}
+
 func TestRecoveryGuideWorksOnThePracticeCluster(t *testing.T) {
 	slow.Skip(t)
 	harness.NeedProgram(t, "bash")

@@ -138,6 +138,8 @@ func startLoad(t *testing.T, at harness.Addresses) func() {
 	deliveries, err := ch.Consume("readings", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	device := at.DialMQTT(t, "device")
+	harness.WaitToken(t, device.Publish("$SYS/broker/connection/plant/state", 1, true, "0"))
+	at.API().Must(t, http.MethodPut, "parameters/shovel/%2F/archive", `{"value": {"src-queue": "alerts", "dest-queue": "archive"}}`)
 	analytics := at.DialKafka(t, kgo.ConsumerGroup("analytics"), kgo.ConsumeTopics("readings"), kgo.DisableAutoCommit())
 	harness.Declare(t, ch, "orders")
 	unfinished := at.DialKafka(t, kgo.TransactionalID("unfinished"), kgo.TransactionTimeout(10*time.Minute))

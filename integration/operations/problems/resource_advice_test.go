@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/support/harness"
+	"github.com/trivium-mq/trivium/integration/support/ports"
 	"github.com/trivium-mq/trivium/integration/support/slow"
 	"github.com/trivium-mq/trivium/integration/support/wait"
 )
@@ -42,6 +43,23 @@ func TestAdvisedCommandsEndTheDiskAlarmOfAQueueThatKeepsHistory(t *testing.T) {
 	p.follow(p.awaitAdvice("trivium queue purge jobs", nil))
 
 	awaitNone(t, p.API())
+}
+
+func TestDiskAdviceNamesTheShovelAndSparesItsBuffer(t *testing.T) {
+	p, dir := startOnVolume(t)
+	p.run("shovel set pictures src-protocol=mqtt src-topic=camera dest-uri=mqtt://" + ports.Address(t))
+	p.publishMiB("amq.topic", "camera", 160)
+
+	harness.FillVolume(t, filepath.Join(dir, "filler"), 140<<20)
+
+	p.awaitAdvice("Let the shovel reach its target", nil)
+	list, err := p.API().Problems()
+	harness.Must(t, err)
+	for _, problem := range list {
+		if problem.Kind == "backlog" && (problem.Object != "pictures" || strings.Contains(problem.Advice, "purge")) {
+			t.Errorf("got %+v, want only the backlog of the shovel, without a purge", problem)
+		}
+	}
 }
 
 func TestAdvisedRestartLetsASessionBeDeletedFromAFullDisk(t *testing.T) {

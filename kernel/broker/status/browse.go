@@ -18,8 +18,7 @@ type Browser struct {
 	topic    *kernel.Topic
 	group    string
 	revision uint64
-	// findsPeriodEnds is false while a leader may run a release that does not know datagroup.LogPeriodEnd.
-	findsPeriodEnds bool
+	version  version.Number // of the cluster
 }
 
 // Browse opens the topic that addr names. The user needs the permissions to consume from the
@@ -44,8 +43,7 @@ func (s *Service) Browse(c *topology.Client, addr kernel.ShareGroupAddress) (*Br
 		topic:    topic.Topic,
 		group:    addr.Group,
 		revision: s.cfg.View.Revision(),
-
-		findsPeriodEnds: s.cfg.View.State().Version() >= version.V2,
+		version:  s.cfg.View.State().Version(),
 	}, nil
 }
 

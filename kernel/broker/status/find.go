@@ -97,10 +97,10 @@ func (r *FindResult) charge(n int64) error {
 // Find searches all committed records of the client's tenant that its user may read: those of
 // queues and topics, of the inboxes of MQTT sessions, and delayed messages. Like Search, it keeps no
 // state and returns after a limited amount of work; call it again from Next until the result is
-// Done. The caller must Release the result. Errors: CodeInvalid, CodeLimit (the tenant's memory),
+// Done. The caller must Release the result. Errors: CodeInvalid, CodePrecondition, CodeLimit (the tenant's memory),
 // and that of ctx.
 func (s *Service) Find(ctx context.Context, c *topology.Client, q FindQuery) (*FindResult, error) {
-	if _, err := predicate.Compile(q.Predicate); err != nil {
+	if err := checkPredicate(q.Predicate, s.cfg.View.State().Version()); err != nil {
 		return nil, err
 	}
 	if q.From.Partition < 0 || q.From.Offset < 0 || q.From.End < 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
 // Limits of one call of Search. Search starts no further step once it has reached any of them.
@@ -63,9 +64,9 @@ type SearchResult struct {
 
 // Search finds committed records. It returns after a limited amount of work; call it again from
 // Next until the result is Done. The search keeps no state on any node, and stops when ctx ends.
-// Errors: CodeInvalid, CodeNotFound, CodeCorrupt, CodeUnavailable.
+// Errors: CodeInvalid, CodePrecondition, CodeNotFound, CodeCorrupt, CodeUnavailable.
 func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, error) {
-	if _, err := predicate.Compile(q.Predicate); err != nil {
+	if err := checkPredicate(q.Predicate, b.version); err != nil {
 		return nil, err
 	}
 	if q.From.Partition < 0 || q.From.Partition >= b.Partitions() || q.From.Offset < 0 || q.From.End < 0 {
@@ -99,6 +100,17 @@ func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, err
 		}
 	}
 	return r, nil
+}
+
+// checkPredicate returns why the leaders of a cluster with version v cannot search for spec, or nil.
+func checkPredicate(spec predicate.Spec, v version.Number) error {
+	if _, err := predicate.Compile(spec); err != nil {
+		return err
+	}
+	if spec.Where != "" && v < version.V3 { // an older leader would ignore it, and match everything
+		return kernel.NewError(kernel.CodePrecondition, "a condition with where needs cluster version 3; run `trivium cluster finalize`")
+	}
+	return nil
 }
 
 func (b *Browser) logQuery(partition int32, point datagroup.LogPoint, time int64) datagroup.LogQuery {
@@ -155,7 +167,7 @@ func (s *search) enter(ctx context.Context, bounds offsetBounds) error {
 		return s.groups.Offsets(ctx, s.revision, []datagroup.LogQuery{s.logQuery(at.Partition, point, time)})[0]
 	}
 
-	if until := s.query.Predicate.Until; until > 0 && s.findsPeriodEnds {
+	if until := s.query.Predicate.Until; until > 0 && s.version >= version.V2 { // an older leader lacks LogPeriodEnd
 		a := resolve(datagroup.LogPeriodEnd, until)
 		if a.Err != nil {
 			return a.Err

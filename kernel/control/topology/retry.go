@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
@@ -35,8 +36,13 @@ func (c *Client) RetryQueue(name string) (retried int64, err error) {
 
 // CheckFinalized returns CodePrecondition before cluster version 2. what names the request that needs that version.
 func (s *Service) CheckFinalized(what string) error {
-	if s.view.State().Version() >= version.V2 {
+	return RequireVersion(s.view.State(), version.V2, what)
+}
+
+// RequireVersion returns CodePrecondition before a cluster version. what names the request that needs that version.
+func RequireVersion(state *catalog.State, needed version.Number, what string) error {
+	if state.Version() >= needed {
 		return nil
 	}
-	return kernel.NewError(kernel.CodePrecondition, "%s needs cluster version 2; run `trivium cluster finalize`", what)
+	return kernel.NewError(kernel.CodePrecondition, "%s needs cluster version %d; run `trivium cluster finalize`", what, needed)
 }

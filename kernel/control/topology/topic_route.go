@@ -3,11 +3,13 @@ package topology
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
 // A topic route is stored as a share group that keeps records until it has settled them. Its only consumers run at the
@@ -37,6 +39,8 @@ func CheckRoute(r *kernel.TopicRoute) error {
 		problem = "qos must be 0, 1 or 2"
 	case r.Retain && r.ToExchange:
 		problem = "only a route to MQTT can retain messages"
+	case r.Retain && strings.HasPrefix(r.Template, kernel.DelayedPrefix):
+		problem = "a delayed publish cannot be retained"
 	case r.DeadLetter == r.Topic:
 		problem = "a route cannot dead-letter to its own topic"
 	case r.Owner.User() == "":
@@ -106,6 +110,11 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 	r.Tenant = c.tenant.Name()
 	if err := cmp.Or(CheckRoute(&r), users.CheckRunsAs("route", r.Owner.User())); err != nil {
 		return false, err
+	}
+	if !r.ToExchange && r.Template[0] == '$' { // an older node would block the route
+		if err := RequireVersion(c.s.view.State(), version.V3, "a template that begins with $"); err != nil {
+			return false, err
+		}
 	}
 	if !c.operator {
 		if err := c.s.Actor(c.tenant, r.Owner).AllowRoute(&r); err != nil {

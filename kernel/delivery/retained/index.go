@@ -10,6 +10,7 @@ import (
 	"unsafe"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/brokerlink"
 )
 
 const (
@@ -49,6 +50,7 @@ type Index struct {
 	mu     sync.RWMutex
 	blocks []*block // none is empty
 	count  int
+	links  int // the topics for which isLinkTopic is true
 	bytes  int64
 	due    dueHeap
 	timed  int    // the number of items that have an expiry
@@ -75,6 +77,13 @@ func (x *Index) Len() int {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return x.count
+}
+
+// Links returns the number of topics that hold the state of a link.
+func (x *Index) Links() int {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.links
 }
 
 // Newest returns the log index of the latest message that was added.
@@ -194,6 +203,9 @@ func (x *Index) Clear() {
 // account adds an item to the sums, or takes it out.
 func (x *Index) account(it *item, sign int) {
 	x.count += sign
+	if brokerlink.IsTopic(it.name) {
+		x.links += sign
+	}
 	x.bytes += int64(sign * it.bytes())
 	if sign < 0 {
 		x.budget.left.Add(int64(len(it.value)))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/brokerlink"
 	"github.com/trivium-mq/trivium/storage/wakeup"
 )
 
@@ -198,6 +199,9 @@ func (ix *indexer) checkLimits(puts []kernel.KV) error {
 		if !exists && x.Len() >= limits.Messages {
 			return kernel.Errorf(kernel.CodeLimit, "topic", name,
 				"too many retained messages in the tenant (limit %d, mqtt.max_retained_messages)", limits.Messages)
+		}
+		if !exists && brokerlink.IsTopic(name) && x.Links() >= limits.Links {
+			return kernel.Errorf(kernel.CodeLimit, "topic", name, "too many links in the tenant (limit %d, mqtt.max_links)", limits.Links)
 		}
 		if more := int64(len(name) + len(message) - old); more > 0 && x.Bytes()+more > limits.Bytes {
 			return kernel.Errorf(kernel.CodeLimit, "topic", name,

@@ -31,6 +31,8 @@ type Limits struct {
 	// including their names (default 1 GiB). A publish that would exceed a limit is refused.
 	Messages int
 	Bytes    int64
+	// Links limits how many of those messages hold the state of a link (10,000).
+	Links int
 	// Memory is how many bytes of small messages a node caches (64 MiB).
 	Memory int64
 }
@@ -66,6 +68,7 @@ func New(cfg Config) *Service {
 	l := &cfg.Limits
 	l.Messages = cmp.Or(max(l.Messages, 0), 2_000_000)
 	l.Bytes = cmp.Or(max(l.Bytes, 0), 1<<30)
+	l.Links = cmp.Or(max(l.Links, 0), 10_000)
 	l.Memory = cmp.Or(max(l.Memory, 0), 64<<20)
 	if cfg.Now == nil {
 		cfg.Now = time.Now

@@ -3,6 +3,7 @@ package predicate
 import (
 	"cmp"
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -39,15 +40,23 @@ type Condition struct {
 }
 
 // ParseConditions parses each text as a name, which an operator and a value may follow, as in "temp>30"
-// or "temp > 30". "==" is the same as "=", and a value may be written as a JSON string. Compile reports what is invalid.
-func ParseConditions(texts []string) []Condition {
+// or "temp > 30". "==" is the same as "=", and a value may be written as a JSON string. It returns CodeInvalid for a
+// text that seems to hold several conditions. Compile reports what else is invalid.
+func ParseConditions(texts []string) ([]Condition, error) {
 	var conditions []Condition
 	for _, text := range texts {
-		conditions = append(conditions, parseCondition(text))
+		c := parseCondition(text)
+		isQuoted := c.Value != nil && unquote(c.Value)
+		if plainConnective.MatchString(c.Name) || (!isQuoted && c.HidesSecond()) {
+			return nil, invalid("%.100q looks like several conditions, but a field or header takes one; "+
+				"use --where (in the API: where) for and, or and not, or put a value that is meant literally in double quotes", text)
+		}
+		conditions = append(conditions, c)
 	}
-	return conditions
+	return conditions, nil
 }
 
+// parseCondition leaves the quotes of a value in place.
 func parseCondition(text string) Condition {
 	at := indexOperator(text)
 	if at < 0 {
@@ -66,22 +75,38 @@ func parseCondition(text string) Condition {
 		} else {
 			value = strings.TrimPrefix(value, "=")
 		}
-		if len(c.Name) < at || operator.orders() {
+		if len(c.Name) < at || operator.Orders() {
 			value = strings.TrimLeft(value, " ")
 		}
-		value = unquote(value)
 		return c
 	}
 	return Condition{Name: text}
 }
 
-// unquote returns the contents of text if it is a JSON string, and otherwise text.
-func unquote(text string) string {
-	var contents string
-	if !strings.HasPrefix(text, `"`) || json.Unmarshal([]byte(text), &contents) != nil {
-		return text
+var (
+	// plainConnective matches what joins two conditions, and is rare in ordinary text.
+	plainConnective = regexp.MustCompile(`\s(AND|OR)[\s(]|&&|\|\|`)
+	// wordConnective also occurs in ordinary text, such as "Tom and Jerry".
+	wordConnective = regexp.MustCompile(`(?i)\s(and|or)[\s(]`)
+	// secondTest matches a wordConnective that a test follows, or that follows a number, a truth value or a quoted text.
+	secondTest = regexp.MustCompile(
+		`(?is)\s(and|or)[\s(].*([=<>]|\sis\s+(not\s+)?(null|number|json))|^([-+]?[\d.]+|true|false|".*"|'.*')\s+(and|or)[\s(]`)
+)
+
+// HidesSecond reports whether the value looks like a value and a second condition, as in "80 or kind=vibration".
+func (c Condition) HidesSecond() bool {
+	switch {
+	case c.Value == nil:
+		return false
+	case c.Operator.Orders() && (wordConnective.MatchString(*c.Value) || indexOperator(*c.Value) > 0):
+		return true
 	}
-	return contents
+	return plainConnective.MatchString(*c.Value) || secondTest.MatchString(*c.Value)
+}
+
+// unquote replaces a text that is a JSON string by its contents, and reports whether it is one.
+func unquote(text *string) bool {
+	return strings.HasPrefix(*text, `"`) && json.Unmarshal([]byte(*text), text) == nil
 }
 
 // indexOperator returns the index of the first operator character that is not escaped, or -1.
@@ -96,8 +121,8 @@ func indexOperator(text string) int {
 	return -1
 }
 
-// orders reports whether o is one of <, <=, > and >=.
-func (o Operator) orders() bool { return o != "" && o != Equal && o != NotEqual }
+// Orders reports whether o is one of <, <=, > and >=.
+func (o Operator) Orders() bool { return o != "" && o != Equal && o != NotEqual }
 
 // holds reports whether o is true of two operands whose order is that of cmp.Compare.
 func (o Operator) holds(order int) bool {
@@ -127,7 +152,7 @@ func (c Condition) validate() error {
 		return invalid("the operator of %.100q in the filter must be =, !=, <, <=, > or >=", c.Name)
 	case c.Operator != "" && c.Value == nil:
 		return invalid("the operator of %.100q in the filter needs a value", c.Name)
-	case c.Operator.orders() && (*c.Value == "" || indexOperator(*c.Value) == 0):
+	case c.Operator.Orders() && (*c.Value == "" || indexOperator(*c.Value) == 0):
 		return invalid("the operator %s of %.100q in the filter needs a number or a text after it", c.Operator, c.Name)
 	}
 	return nil
@@ -155,7 +180,7 @@ func (c *comparison) matchText(text string) bool {
 	switch {
 	case c.operator == "":
 		return true
-	case c.operator.orders() && c.isNumber:
+	case c.operator.Orders() && c.isNumber:
 		return c.matchNumber(text)
 	}
 	return c.operator.holds(strings.Compare(text, c.text))
@@ -172,5 +197,5 @@ func (c *comparison) matchNumber(text string) bool {
 
 // matchUnordered compares a value that is neither less nor greater than that of the condition.
 func (c *comparison) matchUnordered(text string) bool {
-	return !c.operator.orders() && c.matchText(text)
+	return !c.operator.Orders() && c.matchText(text)
 }

@@ -13,14 +13,26 @@ const maxPathElements = 16
 // anyElement is the step of a path that stands for every member or array element.
 const anyElement = "*"
 
+// path leads to values in a JSON payload. Each step is anyElement, or a gjson path of literal names.
+type path []string
+
+// withName appends a name. It escapes the name, because gjson's queries and modifiers have no bound on their cost.
+func (p path) withName(name string) path {
+	last := len(p) - 1
+	if last >= 0 && p[last] != anyElement {
+		p[last] += "." + gjson.Escape(name)
+		return p
+	}
+	return append(p, gjson.Escape(name))
+}
+
 // field is a condition on a JSON payload.
 type field struct {
-	steps []string // anyElement, or a gjson path of literal names
+	path path
 	comparison
 }
 
-// compileField compiles a condition on a JSON path. It escapes every name in the path, because gjson's queries and
-// modifiers have no bound on their cost.
+// compileField compiles a condition on a JSON path.
 func compileField(c Condition) (field, error) {
 	f := field{comparison: compileComparison(c)}
 	elements := splitPath(strings.TrimPrefix(c.Name, "$."))
@@ -29,16 +41,13 @@ func compileField(c Condition) (field, error) {
 	}
 
 	for _, element := range elements {
-		last := len(f.steps) - 1
-		switch {
-		case element == "":
+		switch element {
+		case "":
 			return f, invalid("the JSON path %q has an empty element", c.Name)
-		case element == anyElement:
-			f.steps = append(f.steps, anyElement)
-		case last >= 0 && f.steps[last] != anyElement:
-			f.steps[last] += "." + gjson.Escape(unescape(element))
+		case anyElement:
+			f.path = append(f.path, anyElement)
 		default:
-			f.steps = append(f.steps, gjson.Escape(unescape(element)))
+			f.path = f.path.withName(unescape(element))
 		}
 	}
 	return f, nil
@@ -71,38 +80,40 @@ func unescape(element string) string {
 	return string(name)
 }
 
-// match examines a result of asJSON.
-func (f *field) match(document []byte) bool {
-	return document != nil && f.matchAt(gjson.Result{Type: gjson.JSON, Raw: stringOf(document)}, f.steps)
-}
-
 // stringOf converts without copying. The string must not outlive a call of Match; a stored record never changes.
 func stringOf(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-func (f *field) matchAt(node gjson.Result, steps []string) bool {
+// any reports whether the path leads to a value that matches. A payload that is no object or array has no values.
+func (p path) any(payload []byte, matches func(gjson.Result) bool) bool {
+	document := asJSON(payload)
+	return document != nil && p.anyBelow(gjson.Result{Type: gjson.JSON, Raw: stringOf(document)}, matches)
+}
+
+func (p path) anyBelow(node gjson.Result, matches func(gjson.Result) bool) bool {
 	switch {
-	case len(steps) == 0:
-		return node.Exists() && f.matchValue(node)
+	case len(p) == 0:
+		return node.Exists() && matches(node)
 	case node.Type != gjson.JSON:
 		return false
-	case steps[0] != anyElement:
-		return f.matchAt(gjson.Get(node.Raw, steps[0]), steps[1:])
+	case p[0] != anyElement:
+		return p[1:].anyBelow(gjson.Get(node.Raw, p[0]), matches)
 	}
 
 	found := false
 	node.ForEach(func(_, child gjson.Result) bool {
-		found = f.matchAt(child, steps[1:])
+		found = p[1:].anyBelow(child, matches)
 		return !found
 	})
 	return found
 }
 
-func (f *field) matchValue(node gjson.Result) bool {
+// matchField compares a JSON value.
+func (c *comparison) matchField(node gjson.Result) bool {
 	switch node.Type {
 	case gjson.String:
-		return f.matchText(node.Str)
+		return c.matchText(node.Str)
 	case gjson.Number:
-		return f.matchNumber(node.Raw)
+		return c.matchNumber(node.Raw)
 	}
-	return f.matchUnordered(node.Raw)
+	return c.matchUnordered(node.Raw)
 }

@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"compress/gzip"
 	"io"
+	"unicode/utf8"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // maxInflatedBytes is how much of a gzip payload is examined. It is the default size limit of a message.
@@ -16,22 +19,66 @@ var (
 	byteOrderMark = []byte("\uFEFF")
 )
 
-// inflate returns the content of a gzip payload, and any other payload as it is. isWhole is false if the content is
+// candidate is the message that a Predicate examines. It decompresses and validates the payload when a condition first
+// needs that, and only once.
+type candidate struct {
+	view *kernel.View
+	gzip *gzip.Reader // kept from one message to the next
+
+	content     []byte
+	isRead      bool // content and isWhole are set
+	isWhole     bool
+	isValidated bool // isJSON is set
+	isJSON      bool
+	inflated    int64 // the bytes that were decompressed
+}
+
+// reset begins another message, which may be nil.
+func (m *candidate) reset(v *kernel.View) { *m = candidate{view: v, gzip: m.gzip} }
+
+// payload returns the content of a gzip payload, and any other payload as it is. isWhole is false if the content is
 // damaged or too large. The result then has the part that could be read.
-func (p *Predicate) inflate(payload []byte) (content []byte, isWhole bool) {
+func (m *candidate) payload() (content []byte, isWhole bool) {
+	if !m.isRead {
+		m.isRead = true
+		m.content, m.isWhole = m.inflate(m.view.Value)
+	}
+	return m.content, m.isWhole
+}
+
+func (m *candidate) inflate(payload []byte) (content []byte, isWhole bool) {
 	if !bytes.HasPrefix(payload, gzipMagic) {
 		return payload, true
 	}
 
-	if p.gzip == nil {
-		p.gzip = new(gzip.Reader)
+	if m.gzip == nil {
+		m.gzip = new(gzip.Reader)
 	}
-	if p.gzip.Reset(bytes.NewReader(payload)) != nil {
+	if m.gzip.Reset(bytes.NewReader(payload)) != nil {
 		return payload, false
 	}
-	content, err := io.ReadAll(io.LimitReader(p.gzip, maxInflatedBytes+1))
-	p.Inflated += int64(len(content))
+	content, err := io.ReadAll(io.LimitReader(m.gzip, maxInflatedBytes+1))
+	m.inflated = int64(len(content))
 	return content, err == nil && len(content) <= maxInflatedBytes
+}
+
+// validJSON returns the payload if all of it is one JSON value in UTF-8, and otherwise nil.
+func (m *candidate) validJSON() []byte {
+	content, isWhole := m.payload()
+	if !m.isValidated {
+		m.isValidated = true
+		m.isJSON = isWhole && gjson.ValidBytes(bytes.TrimPrefix(content, byteOrderMark)) && utf8.Valid(content)
+	}
+
+	if !m.isJSON {
+		return nil
+	}
+	return content
+}
+
+// isUndecoded reports whether a condition has needed the payload, and could not read it.
+func (m *candidate) isUndecoded() bool {
+	return (m.isRead && !m.isWhole) || (m.isValidated && !m.isJSON)
 }
 
 // asJSON returns a payload from its first bracket on, or nil if it does not begin like a JSON object or array.

@@ -1,10 +1,9 @@
-// Package predicate selects stored messages by text, key, topic, trace, header, JSON field and time. Search
-// and filtered moves share it. It does no I/O.
+// Package predicate selects stored messages by text, key, topic, trace, header, JSON field and time, or by an
+// expression over those. Searches, moves, replays and shovels share it. It does no I/O.
 package predicate
 
 import (
 	"bytes"
-	"compress/gzip"
 	"encoding/binary"
 	"strings"
 	"unicode"
@@ -42,6 +41,9 @@ type Spec struct {
 	// Fields name values in a JSON payload by paths such as "order.items.0.sku". The element "*"
 	// stands for any member or array element, and a backslash escapes the next character.
 	Fields []Condition `json:"fields,omitempty"`
+	// Where is an expression in the spelling of SQL's WHERE, such as "value > 80 or kind = 'vibration'". It must be
+	// true, and not unknown.
+	Where string `json:"where,omitempty"`
 	// Since and Until bound the record's timestamp in Unix milliseconds. Since is inclusive, Until
 	// is exclusive, and 0 is no bound.
 	Since int64 `json:"since,omitempty"`
@@ -50,7 +52,7 @@ type Spec struct {
 
 // IsZero reports whether s has no condition.
 func (s Spec) IsZero() bool {
-	return s.Text == "" && s.Key == "" && s.Topic == "" && s.Trace == "" &&
+	return s.Text == "" && s.Key == "" && s.Topic == "" && s.Trace == "" && s.Where == "" &&
 		len(s.Headers) == 0 && len(s.Fields) == 0 && s.Since == 0 && s.Until == 0
 }
 
@@ -104,9 +106,10 @@ type Predicate struct {
 	trace   []byte
 	headers []header
 	fields  []field
+	where   node // nil without Spec.Where
+	current candidate
 	lower   []byte // buffer for IgnoreCase
 	decoded []byte // buffer for the data of a binary header
-	gzip    *gzip.Reader
 }
 
 // Compile checks and compiles s, which must not change afterwards. Errors: CodeInvalid.
@@ -136,6 +139,13 @@ func Compile(s Spec) (*Predicate, error) {
 		}
 		p.fields = append(p.fields, f)
 	}
+
+	if s.Where != "" {
+		var err error
+		if p.where, err = compileWhere(s.Where); err != nil {
+			return nil, err
+		}
+	}
 	return p, nil
 }
 
@@ -146,10 +156,10 @@ func (p *Predicate) Match(v *kernel.View) bool {
 	if (s.Since != 0 && v.Timestamp < s.Since) || (s.Until != 0 && v.Timestamp >= s.Until) {
 		return false
 	}
-	if s.Key != "" && !hasKey(v, s.Key) {
+	if s.Key != "" && !anyKey(v, func(key string) bool { return key == s.Key }) {
 		return false
 	}
-	if s.Topic != "" && !hasTopic(v, s.Topic) {
+	if s.Topic != "" && !anyTopic(v, func(topic string) bool { return matchesFilter(s.Topic, topic) }) {
 		return false
 	}
 	if p.trace != nil && !hasTraceID(v, p.trace) {
@@ -157,18 +167,26 @@ func (p *Predicate) Match(v *kernel.View) bool {
 	}
 
 	for i := range p.headers {
-		if !p.headers[i].match(v) {
+		if !anyHeader(v, p.headers[i].name, p.headers[i].matchText) {
 			return false
 		}
 	}
 
+	p.current.reset(v)
+	matches := p.hasTextAndFields(&p.current) && p.meetsWhere(&p.current)
+	p.Inflated += p.current.inflated
+	p.current.reset(nil)
+	return matches
+}
+
+func (p *Predicate) hasTextAndFields(m *candidate) bool {
 	if len(p.text) == 0 && len(p.fields) == 0 {
 		return true
 	}
 
-	payload, isWhole := p.inflate(v.Value)
+	payload, isWhole := m.payload()
 	document := asJSON(payload)
-	hasText := len(p.text) == 0 || p.contains(payload) || p.hasEscapedText(document) || p.hasTextBesidePayload(v)
+	hasText := len(p.text) == 0 || p.contains(payload) || p.hasEscapedText(document) || p.hasTextBesidePayload(m.view)
 	if hasText && p.hasFields(document) {
 		return true
 	}
@@ -180,22 +198,38 @@ func (p *Predicate) Match(v *kernel.View) bool {
 
 func (p *Predicate) hasFields(document []byte) bool {
 	for i := range p.fields {
-		if !p.fields[i].match(document) {
+		f := &p.fields[i]
+		if !f.path.any(document, f.matchField) {
 			return false
 		}
 	}
 	return true
 }
 
-func hasKey(v *kernel.View, key string) bool {
-	if string(v.Key) == key {
+func (p *Predicate) meetsWhere(m *candidate) bool {
+	if p.where == nil {
+		return true
+	}
+
+	result := p.where.evaluate(m)
+	if result == unknown && m.isUndecoded() {
+		p.Undecoded++
+	}
+	return result == yes
+}
+
+// anyKey reports whether the record key or a routing key of a message matches, now or before it died.
+func anyKey(v *kernel.View, matches func(key string) bool) bool {
+	if v.Key != nil && matches(stringOf(v.Key)) {
 		return true
 	}
 	if !v.IsBrokerEncoded() {
 		return false
 	}
-	route, _ := v.Header(kernel.HeaderRoute)
-	return string(route) == key || diedWith(v, func(_, routingKey string) bool { return routingKey == key })
+	if route, ok := v.Header(kernel.HeaderRoute); ok && matches(stringOf(route)) {
+		return true
+	}
+	return diedWith(v, func(_, routingKey string) bool { return matches(routingKey) })
 }
 
 // header is a condition on a header.
@@ -206,7 +240,8 @@ type header struct {
 
 var unescapeOperators = strings.NewReplacer(`\=`, "=", `\!`, "!", `\<`, "<", `\>`, ">")
 
-func (h *header) match(v *kernel.View) bool {
+// anyHeader reports whether a header with the name that users know has a value that matches.
+func anyHeader(v *kernel.View, wanted string, matches func(value string) bool) bool {
 	for headers := v.Headers(); ; {
 		name, value, ok := headers.Next()
 		if !ok {
@@ -215,7 +250,7 @@ func (h *header) match(v *kernel.View) bool {
 		if v.IsBrokerEncoded() {
 			name = bytes.TrimPrefix(name, []byte(kernel.HeaderUser))
 		}
-		if kernel.HeaderHasName(stringOf(name), h.name) && h.matchText(stringOf(value)) {
+		if kernel.HeaderHasName(stringOf(name), wanted) && matches(stringOf(value)) {
 			return true
 		}
 	}

@@ -39,8 +39,16 @@ func message(t *testing.T, payload string) *kernel.View {
 	return it.View()
 }
 
-func headers(texts ...string) Spec { return Spec{Headers: ParseConditions(texts)} }
-func fields(texts ...string) Spec  { return Spec{Fields: ParseConditions(texts)} }
+func conditions(texts ...string) []Condition {
+	list, err := ParseConditions(texts)
+	if err != nil {
+		panic(err)
+	}
+	return list
+}
+
+func headers(texts ...string) Spec { return Spec{Headers: conditions(texts...)} }
+func fields(texts ...string) Spec  { return Spec{Fields: conditions(texts...)} }
 
 func compile(t *testing.T, s Spec) *Predicate {
 	t.Helper()
@@ -149,6 +157,32 @@ func TestInvalidSpecsAreRefused(t *testing.T) {
 	}
 }
 
+func TestSecondConditionInAValueIsRefused(t *testing.T) {
+	for _, text := range []string{
+		"value>80 OR kind=vibration", "amount>498 and n<1000", "a=1&&b=2", "a=x || b", "kind=temp or kind=vibration", "a=1 or 2",
+		`kind="a" or kind="b"`, "value>80, kind=x", "value>80 or alarm", "a=x and(b=2)", "alarm OR value>80", "a=x or b is null",
+	} {
+		_, err := ParseConditions([]string{text})
+		if kernel.CodeOf(err) != kernel.CodeInvalid || !strings.Contains(err.Error(), "--where") {
+			t.Errorf("%s: got %v, want CodeInvalid with advice to use --where", text, err)
+		}
+	}
+
+	for text, want := range map[string]string{
+		"title=Tom and Jerry":       "Tom and Jerry",
+		`state="WA OR CA"`:          "WA OR CA",
+		"tracestate=a=1,b=2":        "a=1,b=2",
+		"state=OR":                  "OR",
+		"at>2026-03-01 12:00":       "2026-03-01 12:00",
+		"terms and conditions=true": "true",
+	} {
+		got, err := ParseConditions([]string{text})
+		if err != nil || *got[0].Value != want || *conditions(got[0].String())[0].Value != want {
+			t.Errorf("%s: got %v, %v; want the value %q, also after String", text, got, err, want)
+		}
+	}
+}
+
 func TestLowerCaseAgreesWithStandardLibrary(t *testing.T) {
 	var text string
 	for r := range rune(0x200) {
@@ -167,7 +201,8 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 	spec.Text = "ABC"
 	spec.IgnoreCase = true
 	spec.Key = "orders.eu"
-	spec.Headers = ParseConditions([]string{"type=rush", "tries>9"})
+	spec.Headers = conditions("type=rush", "tries>9")
+	spec.Where = "payload is json and (paid = false or items.*.sku in ('z', 'y')) and not key = 'a' and header.tries is number"
 	p := compile(t, spec)
 
 	if n := testing.AllocsPerRun(10, func() { p.Match(v) }); n != 0 || !p.Match(v) {

@@ -7,16 +7,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// hasTopic reports whether a message was published to an MQTT topic that a filter matches, now or before it died.
-func hasTopic(v *kernel.View, filter string) bool {
-	if topic, ok := publishedTopic(v); ok && matchesFilter(filter, topic) {
+// anyTopic reports whether a message was published to an MQTT topic that matches, now or before it got another address.
+func anyTopic(v *kernel.View, matches func(topic string) bool) bool {
+	if topic, ok := publishedTopic(v); ok && matches(topic) {
 		return true
 	}
 	if topic, ok := v.Header(kernel.HeaderMQTTTopic); ok && v.IsBrokerEncoded() {
-		return matchesFilter(filter, stringOf(topic))
+		return matches(stringOf(topic))
 	}
 	return diedWith(v, func(exchange, key string) bool {
-		return exchange == kernel.ExchangeTopic && matchesFilter(filter, kernel.NameOfKey(key))
+		return exchange == kernel.ExchangeTopic && matches(kernel.NameOfKey(key))
 	})
 }
 

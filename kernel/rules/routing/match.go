@@ -312,7 +312,10 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 	if !ok {
 		return false
 	}
-	if !m.skipDeniedExchange(exchange, msg) { // no publish has checked a dead letter or a delayed message
+	if m.skipDeniedExchange(exchange, msg) { // no publish has checked a dead letter or a delayed message
+		return true
+	}
+	if exchange != kernel.ExchangeTopic || !t.routeForwarded(m, e, msg) {
 		t.follow(m, e, msg)
 	}
 	return true

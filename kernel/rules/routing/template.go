@@ -49,8 +49,6 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 		return nil, errors.New("the template is not UTF-8 text without control characters")
 	case mqtt && text == "":
 		return nil, errors.New("the template is empty")
-	case mqtt && text[0] == '$':
-		return nil, errors.New("MQTT topics that begin with $ are reserved")
 	}
 
 	literals := ""
@@ -83,7 +81,43 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 		}
 	}
 	t.dotted = !mqtt && strings.Contains(literals, ".") && !kernel.KeyIsName(literals)
+	if mqtt && text[0] == '$' {
+		if err := t.checkDollarName(); err != nil {
+			return nil, err
+		}
+	}
 	return t, nil
+}
+
+// checkDollarName checks that a client may publish to the topics of a template that begins with $.
+func (t *Template) checkDollarName() error {
+	hasValues := len(t.parts) > 1
+	if hasValues && !strings.Contains(t.parts[0].text, "/") {
+		return errors.New("a first level that begins with $ cannot have a placeholder")
+	}
+
+	example := t.fill("1", "1")
+	if kernel.IsSystem(example) || kernel.IsShare(example) {
+		return errors.New("the template names MQTT topics that are reserved for the broker")
+	}
+	_, _, err := kernel.CutDelay(example, false)
+	return err
+}
+
+// fill returns the template with a text in place of each placeholder.
+func (t *Template) fill(oneLevel, manyLevels string) string {
+	var address strings.Builder
+	for _, p := range t.parts {
+		switch {
+		case p.field == "":
+			address.WriteString(p.text)
+		case p.multiLevel:
+			address.WriteString(manyLevels)
+		default:
+			address.WriteString(oneLevel)
+		}
+	}
+	return address.String()
 }
 
 // Expand appends the address of r to dst. It fails if a value is missing or would take the
@@ -123,21 +157,12 @@ func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
 // Filter returns an MQTT filter that matches the topic of every address of the template.
 func (t *Template) Filter() string {
 	const oneLevel, manyLevels = "\x00", "\x01" // a template has no control characters
-	var address strings.Builder
-	for _, p := range t.parts {
-		switch {
-		case p.field == "":
-			address.WriteString(p.text)
-		case p.multiLevel:
-			address.WriteString(manyLevels)
-		default:
-			address.WriteString(oneLevel)
-		}
-	}
-
-	name := address.String()
+	name := t.fill(oneLevel, manyLevels)
 	if t.dotted {
 		name = kernel.NameOfKey(name)
+	}
+	if delayed, ok := strings.CutPrefix(name, kernel.DelayedPrefix); ok {
+		_, name, _ = strings.Cut(delayed, "/")
 	}
 
 	levels := strings.Split(name, "/")

@@ -25,6 +25,8 @@ func TestTemplateKeepsValuesInTheirLevel(t *testing.T) {
 		{true, "dev/{key}/cmd", "\xff", refused},
 		{true, "dev/{key}/cmd", "\uffff", refused},
 		{true, "{key...}", "$SYS/broker", refused},
+		{true, "$sparkplug/certificates/{key...}", "spBv1.0/a", "$sparkplug/certificates/spBv1.0/a"},
+		{true, "$SYS/broker/connection/{key}/state", "a", "$SYS/broker/connection/a/state"},
 		{true, "dev/{header.missing}", "d1", refused},
 		{true, "dev/{key}", strings.Repeat("x", 65532), refused},
 		{false, "dev.{key}.cmd", "d1", "dev.d1.cmd"},
@@ -52,6 +54,7 @@ func TestTemplateKeepsValuesInTheirLevel(t *testing.T) {
 func TestInvalidTemplates(t *testing.T) {
 	for _, text := range []string{
 		"", "dev/+/{key}", "dev/#", "$SYS/{key}", "dev/{key", "dev/key}", "{}", "{value}", "{header.}", "a\x00",
+		"${key}", "$S{key}/a", "$share/g/{key}", "$queue/{key}", "$SYS/broker/connection/{key}", "$delayed/soon/{key}", "$delayed/5/$a",
 	} {
 		if _, err := ParseTemplate(text, true); err == nil {
 			t.Errorf("ParseTemplate(%q) succeeded, want an error", text)

@@ -81,6 +81,7 @@ type Conditions struct {
 	TraceParent string   `query:"traceparent"` // A W3C traceparent or its trace ID.
 	Headers     []string `query:"header"`      // name or name=value.
 	Fields      []string `query:"field"`       // path or path=value in a JSON payload.
+	Where       string   `query:"where"`       // An expression as in SQL's WHERE, such as value > 80 or kind = 'vibration'.
 	Since       string   `query:"since"`       // An RFC 3339 time.
 	Until       string   `query:"until"`       // An RFC 3339 time, which is exclusive.
 }

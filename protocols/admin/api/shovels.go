@@ -151,7 +151,7 @@ var (
 )
 
 const shovelValueDescription = "Another broker or a webhook needs the tag administrator. " +
-	"The value has the keys of RabbitMQ's dynamic shovels, and src-filter, which is a MessageFilter. " +
+	"The value has the keys of RabbitMQ's dynamic shovels, src-filter, which is a MessageFilter, otherwise-queue and state-topic. " +
 	"A webhook has an http or https dest-uri, and may have dest-secret, dest-headers, dest-concurrency, " +
 	"dest-max-attempts, dest-timeout, dest-cacertfile, dest-certfile and dest-keyfile."
 
@@ -199,6 +199,10 @@ type Shovel struct {
 	Filter       *predicate.Spec `json:"filter,omitempty"`
 	Remote       bool            `json:"remote"`
 
+	// OtherwiseQueue gets the messages that the filter does not select. It is in the tenant of the dead-letter queue.
+	OtherwiseQueue string `json:"otherwise_queue,omitempty"`
+	StateTopic     string `json:"state_topic,omitempty"` // at the other MQTT broker
+
 	SourceProtocol string  `json:"src_protocol"`
 	SourceURI      string  `json:"src_uri"`
 	SourceQueue    string  `json:"src_queue,omitempty"`
@@ -233,7 +237,7 @@ type Shovel struct {
 
 	Unroutable      uint64 `json:"unroutable"`
 	DeadLettered    uint64 `json:"dead_lettered"`
-	Filtered        uint64 `json:"filtered"`                    // copies that did not match the filter
+	Filtered        uint64 `json:"filtered"`                    // messages that did not match the filter
 	Expired         uint64 `json:"expired"`                     // messages whose MQTT expiry passed while the shovel held them
 	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // the queue is created for its first message
 	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`

@@ -73,8 +73,8 @@ func describeProblem(c *request.Caller, p *problem.Problem) (_ api.Problem, visi
 // canSeeObjectOf reports whether the listings show the user the object of a problem in its virtual host.
 func canSeeObjectOf(c *request.Caller, p *problem.Problem) (visible bool) {
 	switch {
-	case p.Kind == problem.Shovel:
-		spec, ok := c.Bridges.Shovels.Get(p.Tenant, p.Name)
+	case p.Object.Type == problem.ShovelObject:
+		spec, ok := c.Bridges.Shovels.Get(p.Tenant, p.Object.Name)
 		return ok && objects.CanSeeShovel(c, spec)
 	case p.Object.Type == problem.GroupObject:
 		_ = c.WithConn(p.Tenant, func(conn *broker.Conn) error { // after an error the group stays hidden

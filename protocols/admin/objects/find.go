@@ -132,7 +132,7 @@ func parseFindQuery(req *api.FindRequest, limits browseLimits) (query status.Fin
 
 	if query.Predicate.IsZero() {
 		return query, rest.BadRequest(
-			"give at least one of text, message_id, correlation_id, key, traceparent, header, field, since and until")
+			"give at least one of text, message_id, correlation_id, key, traceparent, header, field, where, since and until")
 	}
 	query.From, err = parseFindCursor(req.Cursor)
 	return query, err

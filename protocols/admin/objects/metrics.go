@@ -159,6 +159,7 @@ func (p *metricsPage) fill(c *request.Caller) error {
 			continue
 		}
 
+		p.addLinks(c, vhost)
 		groups, err := availableKafkaGroups(c, vhost)
 		if err != nil {
 			return err

@@ -52,8 +52,20 @@ func redrive(c *request.Caller, req *api.RedriveRequest) (result *api.StartedRed
 	if err := c.Bridges.Shovels.CheckPut(&spec); err != nil {
 		return nil, err
 	}
+	result.Warning = cmp.Or(result.Warning, retestWarning(c, req.ObjectPath))
 	result.Count, err = countRedrive(c, req.ObjectPath, spec.Filter)
 	return result, err
+}
+
+// retestWarning says that the count of a redrive is too high if its queue is an otherwise queue, or returns "".
+func retestWarning(c *request.Caller, source api.ObjectPath) string {
+	for _, spec := range c.Bridges.Shovels.List(source.VHost) {
+		tenant, queue := spec.OtherwiseQueue()
+		if tenant == source.VHost && queue == source.Name {
+			return "the count includes the messages that still do not meet their shovel's condition, which stay in the queue"
+		}
+	}
+	return ""
 }
 
 // moveWarning says which messages of a queue a move cannot reach now, or returns "".

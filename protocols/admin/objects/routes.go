@@ -166,6 +166,8 @@ func AddOperations(r *rest.Router[*request.Caller]) {
 	request.HandleRaw(r, api.ListRetained, listRetained)
 	rest.HandleDiscard(r, api.DeleteMatchingRetained, previewDeleteMatchingRetained, deleteMatchingRetained)
 	rest.HandleDiscard(r, api.DeleteRetained, previewDeleteRetained, deleteRetained)
+	rest.HandleList(r, api.ListLinks, listLinks)
+	rest.Handle(r, api.DeleteLink, deleteLink)
 
 	// Connections, channels and consumers.
 	rest.HandleList(r, api.ListConnections, listConnections)

@@ -124,8 +124,13 @@ func parsePredicate(given api.Conditions) (spec predicate.Spec, err error) {
 		Key:        given.Key,
 		Topic:      given.Topic,
 		Trace:      given.TraceParent,
-		Headers:    predicate.ParseConditions(given.Headers),
-		Fields:     predicate.ParseConditions(given.Fields),
+		Where:      given.Where,
+	}
+	if spec.Headers, err = predicate.ParseConditions(given.Headers); err != nil {
+		return spec, err
+	}
+	if spec.Fields, err = predicate.ParseConditions(given.Fields); err != nil {
+		return spec, err
 	}
 	if spec.Since, err = timeParameter("since", given.Since); err != nil {
 		return spec, err

@@ -39,6 +39,8 @@ func describeShovels(c *request.Caller, specs []*shovel.Spec) []api.Shovel {
 			OutlivesUser:   spec.OutlivesUser(c.Broker.View.Directory()),
 			Filter:         spec.Filter,
 			Remote:         spec.Remote(),
+			OtherwiseQueue: spec.Otherwise,
+			StateTopic:     spec.StateTopic,
 			SourceProtocol: string(from.Protocol),
 			SourceURI:      endpointURI(from),
 			SourceQueue:    from.Queue,
@@ -64,7 +66,7 @@ func describeShovels(c *request.Caller, specs []*shovel.Spec) []api.Shovel {
 			Filtered:       status.Filtered,
 			Expired:        status.Expired,
 			TargetDropped:  status.TargetDropped,
-			Warning:        cmp.Or(spec.Warning, emptyKeyWarning(c, from)),
+			Warning:        cmp.Or(spec.Warnings(), emptyKeyWarning(c, from)),
 		}
 
 		if vhost, queue := spec.DeadLetters(); queue != "" {
@@ -218,7 +220,7 @@ var (
 	metricShovelUnroutable   = total("trivium_shovel_unroutable_total", "Copies that the shovel's target exchange did not route.")
 	metricShovelDeadLettered = total("trivium_shovel_dead_lettered_total",
 		"Messages that went to the shovel's dead-letter queue.")
-	metricShovelFiltered = total("trivium_shovel_filtered_total", "Copies that did not match the shovel's filter.")
+	metricShovelFiltered = total("trivium_shovel_filtered_total", "Messages that did not match the shovel's filter.")
 	metricShovelLag      = gauge("trivium_shovel_lag", "Messages that wait at the shovel's source.")
 	metricShovelBlocked  = gauge("trivium_shovel_blocked", "1 if the shovel repeats an attempt that fails.")
 )

@@ -24,11 +24,10 @@ func (s *Service) largestTopics(ctx context.Context, minBytes int64, selects fun
 
 func diskBytes(t status.Topic) int64 { return t.Stats.GetSpace().GetDisk() }
 
-// ofLargeTopics names the topics that fill the disk, except those whose queue one of the named problems is about.
-func (s *Service) ofLargeTopics(ctx context.Context, minBytes int64, named []Problem) (list []Problem) {
+// ofLargeTopics names the topics that fill the disk, except those whose queue another problem has named.
+func (s *Service) ofLargeTopics(ctx context.Context, minBytes int64, named map[status.QueueName]bool) (list []Problem) {
 	isUnnamed := func(t *kernel.Topic) bool {
-		isItsQueue := func(p Problem) bool { return p.Tenant == t.Tenant && p.Object == Object{QueueObject, t.Name} }
-		return t.Kind == kernel.Plain && !t.Internal && !t.Volatile() && !slices.ContainsFunc(named, isItsQueue)
+		return t.Kind == kernel.Plain && !t.Internal && !t.Volatile() && !named[status.QueueName{Tenant: t.Tenant, Name: t.Name}]
 	}
 
 	for _, t := range s.largestTopics(ctx, minBytes, isUnnamed) {

@@ -16,6 +16,7 @@ const (
 	ExchangeObject  ObjectType = "exchange"
 	RouteObject     ObjectType = "route"
 	ShovelObject    ObjectType = "shovel"
+	LinkObject      ObjectType = "link"
 	GroupObject     ObjectType = "consumer_group"
 	SessionObject   ObjectType = "session"
 	NodeObject      ObjectType = "node"

@@ -74,6 +74,7 @@ const (
 	ExchangeLog     Kind = "exchange_log"
 	Route           Kind = "route"
 	Shovel          Kind = "shovel"
+	Link            Kind = "link"
 	Discards        Kind = "discards"
 	OvertakenGroup  Kind = "overtaken_group"
 	UnusedGroups    Kind = "unused_groups"
@@ -93,7 +94,7 @@ const (
 var kinds = []Kind{
 	NotReady, Alarm, Backlog, MissingNode, NoQuorum, MissingReplica, FewNodes, Standby, SlowDisk, CriticalZone, Clock, Certificate,
 	OpenFiles, Loopback, SharedAddress, AnonymousUser, PacketLimit, DefinitionsFile, NotFinalized,
-	Failing, LostRecords, DamagedBackup, Binding, ExchangeLog, Route, Shovel, Stuck, NoProgress, SharedClientID,
+	Failing, LostRecords, DamagedBackup, Binding, ExchangeLog, Route, Shovel, Link, Stuck, NoProgress, SharedClientID,
 	KeptHistory, FailingMessages, FullQueue, Discards, Refusals, OvertakenGroup, UnusedGroups, Policy, Unchecked,
 }
 
@@ -226,7 +227,7 @@ func (s *Service) run(v *survey) {
 		s.ofDefinitions, s.ofAnonymousUser, s.ofPacketLimit, s.ofDrill, s.ofUpgrade,
 		s.ofNodes, s.ofBackups, s.ofDamagedBackups, s.ofObstacles, s.ofRecords, s.ofBindings,
 		s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
-		s.ofPolicies, s.ofAttempts,
+		s.ofPolicies, s.ofAttempts, s.ofLinks,
 	}
 	found := make([][]Problem, len(checks))
 	var calls sync.WaitGroup

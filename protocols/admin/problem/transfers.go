@@ -178,24 +178,35 @@ func rejectingRoute(r *kernel.TopicRoute, stats *statuspb.Route) Problem {
 	}
 }
 
-// ofShovels returns the shovels and moves that are blocked, wait for a password, or have messages refused.
-func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
-	var specs []*shovel.Spec
+func (s *Service) allShovels() (specs []*shovel.Spec) {
 	for _, t := range s.broker.View.Tenants() {
 		specs = append(specs, s.shovels.List(t.Name())...)
 	}
+	return specs
+}
 
-	deadLetters := s.deadLettersOf(ctx, specs)
+// ofShovels returns the shovels and moves that are blocked, wait for a password, or have messages refused or set aside.
+func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
+	specs := s.allShovels()
+	deadLetters := s.measureQueuesOf(ctx, specs, (*shovel.Spec).DeadLetters)
+	otherwise := s.measureQueuesOf(ctx, specs, (*shovel.Spec).OtherwiseQueue)
 	for i, state := range s.shovels.States(ctx, specs) {
 		spec := specs[i]
 		if state.State == shovel.Running && state.RefusedSince != 0 {
 			list = append(list, refusedShovel(spec, &state))
 		}
-		if n := deadLetters[spec]; n > 0 && (state.DeadLettered > 0 || spec.DeadLetterQueue == "") {
+		n := deadLetters[spec].GetMeasure().Count(statuspb.Ready)
+		if n > 0 && (state.DeadLettered > 0 || spec.DeadLetterQueue == "") {
 			// a named queue may have other senders
 			list = append(list, shovelWithDeadLetters(spec, n, state.LastRefusal))
 		}
-		if state.State == shovel.Running && state.Reason != "" {
+		n = otherwise[spec].GetMeasure().Count(statuspb.Ready)
+		if n > 0 && state.Filtered > 0 && otherwise[spec].ConsumerCount == 0 {
+			list = append(list, shovelWithUnmatched(spec, n))
+		}
+		if state.FailsToAnnounce() {
+			list = append(list, silentShovel(spec, state.Reason))
+		} else if state.State == shovel.Running && state.Reason != "" {
 			list = append(list, delayedShovel(spec, state.Reason))
 		}
 		if state.State != shovel.Blocked && !spec.LacksPassword() {
@@ -259,23 +270,61 @@ func refusedShovel(spec *shovel.Spec, state *shovel.Status) Problem {
 	}
 }
 
-// deadLettersOf returns how many messages wait in the dead-letter queue of each shovel that has one.
-func (s *Service) deadLettersOf(ctx context.Context, specs []*shovel.Spec) map[*shovel.Spec]int64 {
+// measureQueuesOf measures the queue that queueOf names for each shovel, if that queue exists.
+func (s *Service) measureQueuesOf(
+	ctx context.Context,
+	specs []*shovel.Spec,
+	queueOf func(*shovel.Spec) (tenant, queue string),
+) map[*shovel.Spec]*statuspb.ShareGroup {
 	var owners []*shovel.Spec
 	var queues []status.ShareGroup
 	for _, spec := range specs {
-		if queue, ok := s.broker.Status.Queue(spec.DeadLetters()); ok {
+		if queue, ok := s.broker.Status.Queue(queueOf(spec)); ok {
 			owners = append(owners, spec)
 			queues = append(queues, queue)
 		}
 	}
 
 	s.broker.Status.MeasureShareGroups(ctx, queues, nil)
-	waiting := make(map[*shovel.Spec]int64, len(queues))
+	stats := make(map[*shovel.Spec]*statuspb.ShareGroup, len(queues))
 	for i, queue := range queues {
-		waiting[owners[i]] = queue.Stats.GetMeasure().Count(statuspb.Ready)
+		stats[owners[i]] = queue.Stats
 	}
-	return waiting
+	return stats
+}
+
+// shovelWithUnmatched describes a shovel whose otherwise queue has n messages and no consumer.
+func shovelWithUnmatched(spec *shovel.Spec, n int64) Problem {
+	tenant, queue := spec.OtherwiseQueue()
+	summary := fmt.Sprintf("Shovel '%s' has %s in its otherwise queue '%s', which has no consumer.", spec.Name, messages(n), queue)
+	return Problem{
+		Kind:     Shovel,
+		Severity: Warning,
+		Tenant:   spec.Tenant,
+		Name:     spec.Name,
+		Title:    "A shovel has set messages aside",
+		Object:   Object{ShovelObject, spec.Name},
+		Message:  fmt.Sprintf("%s Its condition is: %.500v", summary, spec.Filter),
+		Public:   Text{summary, "See its condition with `trivium shovel describe`."},
+		Advice: "Look at the messages, and then consume or purge them. If the condition was wrong, correct it and run: " +
+			kernel.Command(tenant, []string{"queue", "redrive"}, queue),
+	}
+}
+
+// silentShovel describes a running shovel that fails to keep its state topic.
+func silentShovel(spec *shovel.Spec, reason string) Problem {
+	summary := fmt.Sprintf("Shovel '%s' cannot tell the other broker that its link is up", spec.Name)
+	return Problem{
+		Kind:     Shovel,
+		Severity: Warning,
+		Tenant:   spec.Tenant,
+		Name:     spec.Name,
+		Title:    "A shovel cannot keep its state topic",
+		Object:   Object{ShovelObject, spec.Name},
+		Message:  fmt.Sprintf("%s: %s.", summary, reason),
+		Public:   Text{summary + ".", "See the cause with `trivium shovel describe`."},
+		Advice:   "Check that the other broker is reachable, accepts a second connection, and lets the login publish to the state topic.",
+	}
 }
 
 // shovelWithDeadLetters describes a shovel whose dead-letter queue has n messages. lastRefusal may be empty.

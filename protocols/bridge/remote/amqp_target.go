@@ -144,7 +144,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 			break
 		}
 		var confirm *amqp091.DeferredConfirmation
-		confirm, broken = t.channel.PublishWithDeferredConfirm(m.Exchange, m.Key, true, false, p)
+		confirm, broken = t.channel.PublishWithDeferredConfirm(m.Exchange, t.routingKey(m), true, false, p)
 		if broken != nil {
 			break
 		}
@@ -176,12 +176,23 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 	return broken
 }
 
+// routingKey returns the key with which a message is published. A Trivium takes a key with a slash as an MQTT topic.
+func (t *amqpTarget) routingKey(m *shovel.Message) string {
+	if kernel.KeyIsName(m.ExactTopic) && t.conn.isTrivium() {
+		return m.ExactTopic
+	}
+	return m.Key
+}
+
 func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {
 	exchange, key, p, err := amqpOf(m)
 	// The name of the queue replaces the routing key, by which a queue of Trivium may order messages.
 	if t.conn.isTrivium() && m.Exchange == kernel.ExchangeDefault &&
 		exchange != kernel.ExchangeDefault && p.Headers[kernel.HeaderKey] == nil {
 		p.Headers[kernel.HeaderKey] = key
+	}
+	if m.MQTTTopic != "" && (m.Key != key || m.ExactTopic != "") {
+		p.Headers[kernel.HeaderStatedTopic] = m.MQTTTopic
 	}
 	if p.UserId != "" && p.UserId != t.conn.user {
 		p.Headers[amqpmessage.HeaderOriginalUser] = p.UserId
@@ -196,7 +207,7 @@ func (t *amqpTarget) markReturned(batch []*shovel.Message) {
 	for len(t.returned) > 0 {
 		r := <-t.returned
 		for _, m := range batch {
-			if m.Err == nil && m.Exchange == r.Exchange && m.Key == r.RoutingKey && bytes.Equal(m.View.Value, r.Body) {
+			if m.Err == nil && m.Exchange == r.Exchange && t.routingKey(m) == r.RoutingKey && bytes.Equal(m.View.Value, r.Body) {
 				m.Err = shovel.ErrUnroutable
 			}
 		}

@@ -368,9 +368,17 @@ type mqttTarget struct {
 }
 
 func openMQTTServer(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
-	t := &mqttTarget{mandatory: spec.Consumes()}
+	t, err := dialMQTTTarget(ctx, u, &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true, KeepAlive: longKeepAliveSeconds})
+	if err != nil {
+		return nil, err
+	}
+	t.mandatory = spec.Consumes()
+	return t, nil
+}
+
+func dialMQTTTarget(ctx context.Context, u *url.URL, connect *paho.Connect) (*mqttTarget, error) {
+	t := new(mqttTarget)
 	t.stallWatch.traffic = &t.mqttConn.traffic
-	connect := &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true, KeepAlive: longKeepAliveSeconds}
 	if err := t.dial(ctx, u, nil, paho.ClientConfig{}, connect); err != nil {
 		return nil, err
 	}

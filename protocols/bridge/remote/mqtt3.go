@@ -34,11 +34,12 @@ const (
 
 // mqtt3Conn is a connection to an MQTT 3.1.1 broker.
 type mqtt3Conn struct {
-	conn    net.Conn // for packets
-	socket  net.Conn // see dialMQTTSocket
-	in      *bufio.Reader
-	writing sync.Mutex
-	traffic traffic
+	conn       net.Conn // for packets
+	socket     net.Conn // see dialMQTTSocket
+	in         *bufio.Reader
+	writing    sync.Mutex
+	stateTopic string // if it is set before dial, the connection has the will of an announcement
+	traffic    traffic
 	failure
 }
 
@@ -55,7 +56,7 @@ func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID s
 	c.in = bufio.NewReader(buffer.limit(conn))
 	c.lost = make(chan struct{})
 	password, hasPassword := u.User.Password()
-	err = c.write(&packets.ConnectPacket{
+	connect := &packets.ConnectPacket{
 		FixedHeader:      packets.FixedHeader{MessageType: packets.Connect},
 		ProtocolName:     "MQTT",
 		ProtocolVersion:  level,
@@ -66,7 +67,13 @@ func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID s
 		Username:         u.User.Username(),
 		PasswordFlag:     hasPassword,
 		Password:         []byte(password),
-	})
+	}
+	if c.stateTopic != "" {
+		connect.WillFlag, connect.WillRetain, connect.WillQos = true, true, bridgeQoS
+		connect.WillTopic, connect.WillMessage = c.stateTopic, stateDown
+	}
+
+	err = c.write(connect)
 	if err == nil {
 		err = c.readConnack()
 	}
@@ -276,9 +283,19 @@ type mqtt3Target struct {
 }
 
 func openMQTT3Target(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
+	t, err := dialMQTT3Target(ctx, u, clientName(spec, "Out"), "")
+	if err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// dialMQTT3Target connects. stateTopic is empty, except for an announcement.
+func dialMQTT3Target(ctx context.Context, u *url.URL, clientID, stateTopic string) (*mqtt3Target, error) {
 	t := &mqtt3Target{acks: make(chan uint16, shovel.MaxBatch)}
+	t.stateTopic = stateTopic
 	t.stallWatch.traffic = &t.mqtt3Conn.traffic
-	if err := t.dial(ctx, u, level311, clientName(spec, "Out"), nil); err != nil {
+	if err := t.dial(ctx, u, level311, clientID, nil); err != nil {
 		return nil, err
 	}
 	go t.serve(t.handle)

@@ -19,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
 // MaxShovels limits the shovels of a tenant, including its moves.
@@ -165,6 +166,9 @@ func (s *Service) change(
 		// The queue must get messages as soon as the call returns. The worker repeats this, and reports a failure.
 		_ = s.declareSource(ctx, next, old == nil || old.ID != next.ID)
 	}
+	if next != nil && next.Result == nil && !next.Stopped {
+		_ = s.declareOtherwise(ctx, next) // the worker repeats this too
+	}
 	if old != nil && (next == nil || s.SourceQueue(old) != s.SourceQueue(next)) {
 		s.deleteOwnQueue(ctx, old)
 	}
@@ -182,9 +186,9 @@ func (s *Service) change(
 // The caller decides who may name spec.Owner and who may reach other brokers. If authorize is set, the owner
 // must already have the permissions that the shovel needs. An import of definitions does not set authorize, so an
 // imported shovel may start out blocked. An import must itself check the ClientIDs of its final state.
-// Errors: those of Spec.Check, CheckSource and ClientIDs.Add, CodeAccessRefused, CodeNotFound, CodeLimit.
+// Errors: those of Spec.Check, CheckIn and ClientIDs.Add, CodeAccessRefused, CodeNotFound, CodeLimit.
 func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
-	if err := cmp.Or(spec.Check(), s.checkReplayVersion(spec.Replay)); err != nil {
+	if err := spec.Check(); err != nil {
 		return false, err
 	}
 	if err := users.CheckRunsAs(kindShovel, spec.Owner.User()); err != nil && !spec.IsMove() {
@@ -217,7 +221,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		if old != nil && spec.IsMove() && spec.Parameters == nil {
 			return old, nil
 		}
-		if err := cmp.Or(checkNoMigration(old), CheckSource(tx.State, &spec)); err != nil {
+		if err := cmp.Or(checkNoMigration(old), s.CheckIn(tx.State, &spec)); err != nil {
 			return nil, err
 		}
 
@@ -254,7 +258,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 
 // CheckPut returns why Put would refuse the definition of a move or the rights of its owner, or nil.
 func (s *Service) CheckPut(spec *Spec) error {
-	if err := cmp.Or(spec.Check(), s.checkReplayVersion(spec.Replay)); err != nil {
+	if err := cmp.Or(spec.Check(), checkVersion(s.cfg.View.State(), spec)); err != nil {
 		return err
 	}
 	return s.checkRights(spec)
@@ -267,6 +271,29 @@ func (s *Service) checkRights(spec *Spec) error {
 	}
 	old, _ := s.Get(spec.Tenant, spec.Name)
 	return s.authorizePublish(spec, old)
+}
+
+// CheckIn returns the CodePrecondition with which Put would refuse a valid definition in a state of the catalog, or nil.
+func (s *Service) CheckIn(state *catalog.State, spec *Spec) error {
+	if err := cmp.Or(checkVersion(state, spec), checkCollector(state, spec)); err != nil {
+		return err
+	}
+	return s.checkLoops(state, spec)
+}
+
+// checkVersion refuses the settings that a node of an older release would ignore.
+func checkVersion(state *catalog.State, spec *Spec) error {
+	switch {
+	case spec.Otherwise != "":
+		return topology.RequireVersion(state, version.V3, "an otherwise queue")
+	case spec.StateTopic != "":
+		return topology.RequireVersion(state, version.V3, "a state topic")
+	case spec.Replay != nil && spec.Replay.SettledIn != nil:
+		return topology.RequireVersion(state, version.V3, "a replay of only the settled messages")
+	case spec.Filter != nil && spec.Filter.Where != "":
+		return topology.RequireVersion(state, version.V3, "a condition with where")
+	}
+	return nil
 }
 
 // successor completes the definition that Put stores in place of old, which may be nil.
@@ -385,9 +412,9 @@ const reasonNoPassword = "has a URI whose password is " + Redacted +
 
 // finish records the result of a shovel, or deletes the shovel if it has DeleteWhenDone. finish does nothing if the
 // shovel has been replaced. Despite DeleteWhenDone, a shovel stays if its target has refused or dropped messages, or if a
-// redrive of its dead letters needs the definition to find the target (isOrigin).
+// redrive of what it has set aside needs the definition to find the target (isOrigin).
 func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
-	isOrigin := result.DeadLettered > 0 && !returnsToSource(s.cfg.View.State(), spec)
+	isOrigin := (result.DeadLettered > 0 && !returnsToSource(s.cfg.View.State(), spec)) || (result.Filtered > 0 && spec.Otherwise != "")
 	_, kept, err := s.change(
 		ctx,
 		spec.Tenant,

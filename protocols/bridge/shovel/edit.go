@@ -3,6 +3,7 @@ package shovel
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -60,9 +61,9 @@ func (s *Spec) inherit(old *Spec) {
 	s.Cancelled = s.Cancelled[max(len(s.Cancelled)-maxCancelled, 0):]
 }
 
-// CheckSource returns the CodePrecondition with which Put would refuse the source of next: it would abandon the queue in
+// checkCollector returns the CodePrecondition with which Put would refuse the source of next: it would abandon the queue in
 // which the shovel collects, or the name of that queue is taken.
-func CheckSource(state *catalog.State, next *Spec) error {
+func checkCollector(state *catalog.State, next *Spec) error {
 	e := &next.Source
 	if old, ok := SpecIn(state, next.Tenant, next.Name); ok && old.Source.CollectsHere() {
 		_, queue := findSource(state, old)
@@ -82,7 +83,10 @@ func CheckSource(state *catalog.State, next *Spec) error {
 
 // mqttClient is what another broker knows an MQTT session by, within one tenant's shovels. The users of a broker
 // share its client IDs, unless their logins have the form "vhost:user" with different vhosts.
-type mqttClient struct{ tenant, host, port, vhost, id string }
+type mqttClient struct {
+	tenant, host, port, vhost, id string
+	stateTopic                    string // in place of id, for the connection that keeps one
+}
 
 var defaultMQTTPorts = map[string]string{"mqtt": "1883", "mqtts": "8883"}
 
@@ -93,13 +97,21 @@ func (s *Spec) clientsOf(e *Endpoint) (list []mqttClient) {
 	}
 	for _, uri := range e.URIs {
 		if u, err := ParseURI(uri); err == nil && u.Query().Get(ParameterClientID) != "" {
-			host, port := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), defaultMQTTPorts[u.Scheme])
-			login := u.User.Username()
-			vhost := login[:max(0, strings.LastIndexByte(login, ':'))]
-			list = append(list, mqttClient{s.Tenant, host, port, vhost, u.Query().Get(ParameterClientID)})
+			list = append(list, s.clientAt(u))
 		}
 	}
 	return list
+}
+
+func (s *Spec) clientAt(u *url.URL) mqttClient {
+	login := u.User.Username()
+	return mqttClient{
+		tenant: s.Tenant,
+		host:   strings.ToLower(u.Hostname()),
+		port:   cmp.Or(u.Port(), defaultMQTTPorts[u.Scheme]),
+		vhost:  login[:max(0, strings.LastIndexByte(login, ':'))],
+		id:     u.Query().Get(ParameterClientID),
+	}
 }
 
 // ClientIDs finds endpoints that would take over each other's MQTT session. Its values are the names of shovels.
@@ -121,6 +133,26 @@ func (ids ClientIDs) Add(spec *Spec) error {
 			ids[client] = spec.Name
 		}
 	}
+	return ids.addStateTopic(spec)
+}
+
+// addStateTopic adds the state topic of a shovel. Two shovels would overwrite each other's state there.
+func (ids ClientIDs) addStateTopic(spec *Spec) error {
+	if spec.StateTopic == "" || spec.Result != nil {
+		return nil
+	}
+	u, err := ParseURI(spec.stateEndpoint().URIs[0])
+	if err != nil {
+		return err
+	}
+
+	key := spec.clientAt(u)
+	key.id, key.stateTopic = "", spec.StateTopic
+	if other, taken := ids[key]; taken {
+		return kernel.Errorf(kernel.CodePrecondition, kindShovel, spec.Name,
+			"shovel '%s' already keeps that state topic at %s; one shovel is enough for a link", other, key.host)
+	}
+	ids[key] = spec.Name
 	return nil
 }
 

@@ -93,20 +93,23 @@ func (s *Service) joinSpread(
 	prefetch int,
 ) (source *GroupSource, err error) {
 	source = newGroupSource(t, prefetch)
-	source.lag = func(ctx context.Context) (int64, error) {
-		state := s.cfg.View.State()
-		current, ok := state.TopicByID(t.ID)
-		if !ok {
-			return 0, topology.NoTopic(t.Name)
-		}
-		n, err := s.cfg.Groups.ShareGroup(current, g.Address.Group, g.Created, state.Revision()).Count(ctx, false)
-		return n.Ready + n.Held, err
-	}
+	source.lag = func(ctx context.Context) (int64, error) { return s.backlog(ctx, t, g) }
 
 	req := joinRequest(g, tag)
 	req.Connection = kernel.ConnectionID(s.cfg.Controller.Process()) << 32 // so that new leaders wait for its claims
 	source.consumer, err = s.cfg.Groups.Join(ctx, req, source)
 	return source, err
+}
+
+// backlog returns the number of unsettled messages in a share group of a topic, in whichever data groups they are.
+func (s *Service) backlog(ctx context.Context, t *kernel.Topic, g *catalog.ShareGroup) (int64, error) {
+	state := s.cfg.View.State()
+	current, ok := state.TopicByID(t.ID)
+	if !ok {
+		return 0, topology.NoTopic(t.Name)
+	}
+	n, err := s.cfg.Groups.ShareGroup(current, g.Address.Group, g.Created, state.Revision()).Count(ctx, false)
+	return n.Ready + n.Held, err
 }
 
 // Deliver implements kernel.Receiver.

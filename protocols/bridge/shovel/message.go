@@ -38,6 +38,9 @@ type Message struct {
 	// Exchange and Key are the destination, which is set before Target.Send. Key is the routing
 	// key, the name of the queue or topic, or the MQTT topic name.
 	Exchange, Key string
+	// MQTTTopic is the topic under which the message was published, if its routing key still stands for one. ExactTopic is
+	// that topic if the destination is amq.topic, and Key would reach another topic there. Both are set with Key.
+	MQTTTopic, ExactTopic string
 
 	// Err is the outcome of the latest attempt. It is nil once the target has stored the message.
 	Err error
@@ -62,7 +65,7 @@ type Message struct {
 	origin   *Spec        // whose target a redrive sends it to; nil if it returns to a queue
 	received *kernel.View // View before the shovel changed it; may be nil
 	looped   bool         // omitted because the target has had it
-	filtered bool         // omitted because the shovel's definition does not select it
+	filtered bool         // omitted, or refused for the otherwise queue, because the definition does not select it
 	expired  bool         // omitted because its expiry has passed
 	retained bool         // it is from the retained messages, and not from a queue
 	settled  bool         // at a source in this cluster
@@ -153,13 +156,6 @@ func (m *Message) PartitionIn(n int32) int32 {
 	return publish.PartitionOf(m.View.Key, n)
 }
 
-// address is where a message was published, as AMQP and MQTT consumers see it.
-type address struct {
-	exchange, key string
-	name          string // MQTT topic name
-	ownKey        bool   // the record's key is not the address
-}
-
 // reserved returns the value of a header that is trusted only if the broker wrote it. It finds nothing in other
 // records.
 func reserved(v *kernel.View, name string) ([]byte, bool) {
@@ -167,40 +163,6 @@ func reserved(v *kernel.View, name string) ([]byte, bool) {
 		return nil, false
 	}
 	return v.Header(name)
-}
-
-// address returns where m was published, by the rules in the section Addresses of docs/reference/properties.md.
-func (m *Message) address() address {
-	key, ownKey := reserved(m.View, kernel.HeaderRoute)
-	if !ownKey {
-		key = m.View.Key
-	}
-	a := address{key: string(key), name: string(key), ownKey: ownKey}
-	if exchange, ok := reserved(m.View, kernel.HeaderExchange); ok {
-		a.exchange = string(exchange)
-		if a.exchange != kernel.ExchangeDefault && !kernel.KeyIsName(a.key) {
-			a.name = kernel.NameOfKey(a.key)
-		}
-		return a
-	}
-
-	if _, ok := reserved(m.View, kernel.HeaderQoS); ok {
-		a.exchange, a.key = kernel.ExchangeTopic, kernel.KeyOfName(a.name)
-		return a
-	}
-	return address{key: m.Topic, name: m.Topic, ownKey: true}
-}
-
-// isMQTTPublish reports whether m still has the address that an MQTT client gave it.
-func (m *Message) isMQTTPublish() bool {
-	_, hasExchange := reserved(m.View, kernel.HeaderExchange)
-	_, hasQoS := reserved(m.View, kernel.HeaderQoS)
-	return hasQoS && !hasExchange
-}
-
-// keepMQTTTopic records the topic of an MQTT publish that gets another address. The header precedes the user properties.
-func keepMQTTTopic(r *kernel.Record, topic string) {
-	r.Headers = slices.Insert(r.Headers, 0, kernel.Header{Key: kernel.HeaderMQTTTopic, Value: []byte(topic)})
 }
 
 // headerOne is the header value for true, and for QoS 1.
@@ -291,21 +253,4 @@ func addHeader(r *kernel.Record, name string, value []byte) {
 
 func removeHeaders(r *kernel.Record, names ...string) {
 	r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return slices.Contains(names, h.Key) })
-}
-
-// setKey replaces the routing key or topic name of r, and keeps a record key of its own.
-func setKey(r *kernel.Record, key string, ownKey bool) {
-	removeHeaders(r, kernel.HeaderRoute)
-	if ownKey {
-		addHeader(r, kernel.HeaderRoute, []byte(key))
-	} else {
-		r.Key = []byte(key)
-	}
-}
-
-// setAddress makes r a message that was published to an exchange.
-func setAddress(r *kernel.Record, exchange, key string, ownKey bool) {
-	removeHeaders(r, kernel.HeaderExchange)
-	r.Headers = slices.Insert(r.Headers, 0, kernel.Header{Key: kernel.HeaderExchange, Value: []byte(exchange)})
-	setKey(r, key, ownKey)
 }

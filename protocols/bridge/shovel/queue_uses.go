@@ -31,6 +31,9 @@ func usesOf(spec *Spec) (list []queueUse) {
 		list = append(list, queueUse{e.Tenant, e.queueName() + e.Topic, leader.Written})
 	}
 	tenant, queue := spec.DeadLetters()
+	if spec.Otherwise != "" {
+		list = append(list, queueUse{tenant, spec.Otherwise, leader.Written})
+	}
 	return append(list, queueUse{tenant, queue, leader.Written})
 }
 

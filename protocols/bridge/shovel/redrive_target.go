@@ -32,7 +32,7 @@ type redriveTarget struct {
 func (s *Service) newRedriveTarget(ctx context.Context, redrive *Spec, queues Target, origins map[string]*Spec) *redriveTarget {
 	var limits []int
 	for _, origin := range origins {
-		if !returnsToSource(s.cfg.View.State(), origin) {
+		if origin.Otherwise != "" || !returnsToSource(s.cfg.View.State(), origin) {
 			limits = append(limits, origin.concurrency())
 		}
 	}

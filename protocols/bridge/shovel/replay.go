@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/binaryheader"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
-	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/amqpmessage"
 )
 
@@ -92,15 +91,6 @@ func resolveOffsets(ctx context.Context, groups *datagroup.Client, revision uint
 	return offsets, nil
 }
 
-// checkReplayVersion refuses a condition that a node of an older release would ignore. replay may be nil.
-func (s *Service) checkReplayVersion(replay *Replay) error {
-	if replay == nil || replay.SettledIn == nil || s.cfg.View.State().Version() >= version.V3 {
-		return nil
-	}
-	return kernel.NewError(kernel.CodePrecondition,
-		"a replay of only the settled messages needs cluster version 3; run `trivium cluster finalize`")
-}
-
 // authorizeReplay checks the rights that a search of the source needs, because both read settled messages too.
 func authorizeReplay(c *topology.Client, spec *Spec) error {
 	if err := c.AllowTopic(spec.Replay.Kind, spec.Source.Topic); err != nil || spec.Replay.Kind != kernel.Plain {
@@ -175,20 +165,15 @@ func restartExpiry(value []byte, published, now int64) []byte {
 // replayToExchange publishes the copy of a replay to m.Exchange, with its record key and its MQTT topic.
 func (t *localTarget) replayToExchange(m *Message, token uint64) error {
 	from := m.address()
-	topic, isMQTT := from.name, m.isMQTTPublish()
 	copyRecord(&t.record, m.View)
 
-	// A routing key cannot express every topic, so such a message goes to amq.topic as it first did.
-	if isMQTT && m.Exchange == kernel.ExchangeTopic && t.spec.Target.Key == nil {
-		if !t.publisher.HasSubscribers(topic) {
-			return errNoSubscribers
-		}
-		_, err := t.publisher.ToTopic(topic, &t.record, token)
-		return err
+	// An MQTT publish goes to amq.topic as it first did.
+	if m.ExactTopic != "" || (m.isMQTTPublish() && m.Exchange == kernel.ExchangeTopic && t.spec.Target.Key == nil) {
+		return t.publishToTopic(m, from.topic, errNoSubscribers, token)
 	}
 
-	if isMQTT {
-		keepMQTTTopic(&t.record, topic)
+	if from.topic != "" {
+		keepMQTTTopic(&t.record, from.topic)
 	}
 	setAddress(&t.record, m.Exchange, m.Key, from.ownKey || string(m.View.Key) != m.Key)
 	return t.publishToExchange(m, token)

@@ -1,6 +1,7 @@
 package shovel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -90,7 +91,7 @@ func RefuseTooLarge(view *metacache.View, c *topology.Client, batch []*Message) 
 		if !errors.Is(m.Err, kernel.ErrQueueFull) {
 			continue
 		}
-		for _, q := range boundedBehind(view, c, m.Exchange, m.Key, false) {
+		for _, q := range boundedBehind(view, c, m.Exchange, cmp.Or(m.ExactTopic, m.Key), false) {
 			if err := q.checkSize(int64(len(m.View.Value))); err != nil {
 				m.Err = Refusal(err)
 			}

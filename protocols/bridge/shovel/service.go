@@ -33,6 +33,8 @@ type Dialer interface {
 	OpenSource(ctx context.Context, spec *Spec, uri string, from Resume) (Source, error)
 	// OpenTarget connects to a remote target at one of its URIs.
 	OpenTarget(ctx context.Context, spec *Spec, uri string) (Target, error)
+	// Announce connects to the broker of a state topic at one of its URIs, and publishes that the link is up.
+	Announce(ctx context.Context, spec *Spec, uri string) (Announcement, error)
 	// Unbind unbinds the queue through which a shovel reads a remote exchange, and deletes it if it is empty and unused.
 	Unbind(ctx context.Context, spec *Spec, uri string) error
 }

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -18,7 +18,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/rules/attempts"
-	"github.com/trivium-mq/trivium/kernel/rules/mqttstring"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/protocols/bridge/shovel/shovelpb"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -49,6 +48,13 @@ type shovelTask struct {
 	checksExpiry               bool // false for a log, whose expired records are copied too
 	omitsAppendTime            bool // the latest Settings has left out LogAppendTime
 
+	unmatched     error                          // why a message goes to the otherwise queue; nil without one
+	unmatchedText string                         // unmatched as the value of HeaderError
+	letter        kernel.Record                  // reused by otherwiseLetter
+	originFilters map[*Spec]*predicate.Predicate // of origins; see retest
+
+	announceFailure atomic.Pointer[error] // why the state topic is not up to date
+
 	saveMu  sync.Mutex    // held while the progress is stored, so that an older one cannot follow a newer one
 	counted chan struct{} // signaled when saveCounts has something to store
 	stopped chan struct{} // closed once the source and the target are closed for good
@@ -68,6 +74,11 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	}
 	t.counted = make(chan struct{}, 1)
 	t.stopped = make(chan struct{})
+
+	if spec.Otherwise != "" {
+		t.unmatched = errUnmatched(spec.Filter)
+		t.unmatchedText = errorText(t.unmatched)
+	}
 
 	var task Task = t
 	if spec.Migration != nil {
@@ -99,14 +110,17 @@ func (t *shovelTask) Run(ctx context.Context) {
 
 // runToEnd runs the shovel until ctx ends or its result is in the catalog.
 func (t *shovelTask) runToEnd(ctx context.Context) {
-	var saver sync.WaitGroup
-	moving, stopSaver := context.WithCancel(ctx)
-	saver.Go(func() { t.saveCounts(moving) })
+	var helpers sync.WaitGroup
+	moving, stopHelpers := context.WithCancel(ctx)
+	helpers.Go(func() { t.saveCounts(moving) })
+	if t.spec.StateTopic != "" {
+		helpers.Go(func() { t.announce(moving) })
+	}
 
 	finished := t.Move(ctx)
 	close(t.stopped)
-	stopSaver()
-	saver.Wait()
+	stopHelpers()
+	helpers.Wait()
 	if t.progress == nil {
 		return
 	}
@@ -211,6 +225,9 @@ func (s *Service) openTarget(ctx context.Context, spec *Spec) (target Target, er
 
 // OpenTarget implements Task.
 func (t *shovelTask) OpenTarget(ctx context.Context) (Target, error) {
+	if err := t.s.declareOtherwise(ctx, t.spec); err != nil {
+		return nil, err
+	}
 	target, err := t.s.openTarget(ctx, t.spec)
 	if err != nil {
 		return nil, err
@@ -219,6 +236,7 @@ func (t *shovelTask) OpenTarget(ctx context.Context) (Target, error) {
 	t.targetBroker = t.s.brokerOf(&t.spec.Target, target)
 	if t.spec.Redrive {
 		t.origins = t.s.originsOf(&t.spec.Source)
+		t.originFilters = map[*Spec]*predicate.Predicate{}
 		return t.s.newRedriveTarget(ctx, t.spec, target, t.origins), nil
 	}
 	return target, nil
@@ -406,13 +424,17 @@ func (t *shovelTask) Prepare(m *Message) {
 		restoreTopic(m)
 	}
 
-	isFiltered := t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) // the source of a move selects its messages
-	if isFiltered || t.spec.Source.skips(m) {
+	m.filtered = t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) // the source of a move selects its messages
+	if (m.filtered && t.unmatched == nil) || t.spec.Source.skips(m) {
 		m.Omit, m.filtered = true, true
 		return
 	}
 
 	m.received, m.Template = m.View, t
+	if m.filtered {
+		m.Invalid = t.unmatched
+		return
+	}
 	if t.checksExpiry {
 		m.expires = mqttExpiry(m.View)
 	}
@@ -459,24 +481,6 @@ func (t *shovelTask) convert(m *Message, spec *Spec, sourceBroker, targetBroker 
 	}
 	m.Omit, m.looped = loop, loop
 	return err
-}
-
-func setDestination(m *Message, spec *Spec, from address) error {
-	switch e := &spec.Target; {
-	case e.Protocol == MQTT:
-		m.Key = e.Prefix + cmp.Or(e.Topic, strings.TrimPrefix(from.name, spec.Source.Prefix))
-		if m.Key == "" || kernel.HasWildcard(m.Key) || !mqttstring.Valid([]byte(m.Key)) {
-			return fmt.Errorf("%.100q is not a valid MQTT topic name", m.Key)
-		}
-	case e.Protocol == Kafka || e.Queue != "":
-		m.Key = cmp.Or(e.Queue, e.Topic)
-	default:
-		m.Exchange, m.Key = orElse(e.Exchange, from.exchange), orElse(e.Key, from.key)
-		if len(m.Key) > kernel.MaxName {
-			return fmt.Errorf("the routing key is longer than %d bytes", kernel.MaxName)
-		}
-	}
-	return nil
 }
 
 // Settled implements Task.

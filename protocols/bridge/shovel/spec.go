@@ -115,9 +115,14 @@ type Spec struct {
 	Count int64 `json:"count,omitempty"`
 	// DeleteWhenDone deletes a finished shovel, unless it has left messages behind.
 	DeleteWhenDone bool `json:"delete_when_done,omitempty"`
-	// Filter selects the messages to send. A move leaves the other messages in its queue. A shovel that copies its
-	// source counts the other messages and skips them.
+	// Filter selects the messages to send. A move leaves the other messages in its queue. Any other shovel counts
+	// them, and skips them unless it has an Otherwise.
 	Filter *predicate.Spec `json:"filter,omitempty"`
+	// Otherwise is the queue for the messages that Filter does not select; see OtherwiseQueue. It needs cluster version 3.
+	Otherwise string `json:"otherwise,omitempty"`
+	// StateTopic is the topic at another MQTT broker on which the shovel retains whether it is connected; see Announcement.
+	// It needs cluster version 3.
+	StateTopic string `json:"state_topic,omitempty"`
 	// Failing makes a move take only the messages that have exceeded the default delivery limit. It needs cluster version 2.
 	Failing bool `json:"failing,omitempty"`
 	// Redrive makes a move return each dead letter to the queue that it came from, in the tenant
@@ -210,7 +215,9 @@ func (s *Spec) Check() error {
 	if s.Name == "" || len(s.Name) > maxName {
 		return kernel.Errorf(kernel.CodeInvalidName, kindShovel, s.Name, "the name of a shovel must have 1 to %d bytes", maxName)
 	}
-	if err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkWebhook(), s.checkOptions(), s.checkStart()); err != nil {
+	err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkWebhook(), s.checkOptions(), s.checkStart(), s.checkOtherwise(),
+		s.checkStateTopic())
+	if err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, kindShovel, s.Name, "%v", err)
 	}
 	return nil
@@ -264,9 +271,9 @@ func (s *Spec) checkOptions() error {
 	from := &s.Source
 	hasOnlyCopy := (from.Queue != "" && !(from.Stream && from.Remote())) || kernel.IsShare(from.Topic)
 	switch {
-	case s.Filter != nil && hasOnlyCopy && !s.IsMove():
+	case s.Filter != nil && hasOnlyCopy && !s.IsMove() && s.Otherwise == "":
 		return errors.New("a filter would discard the other messages of a queue or shared subscription; " +
-			"read an exchange, a topic or an MQTT filter, or use a move")
+			"name a queue for them with --otherwise (otherwise-queue), or use a move")
 	case s.Redrive && !s.IsMove():
 		return errors.New("only a move from a queue of this cluster can return dead letters")
 	case s.Redrive && s.Target.Remote():

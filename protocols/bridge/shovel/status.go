@@ -38,7 +38,7 @@ type Status struct {
 	// messages that went to the dead-letter queue.
 	Unroutable   uint64 `json:"unroutable"`
 	DeadLettered uint64 `json:"dead_lettered"`
-	Filtered     uint64 `json:"filtered"` // copies that did not match the filter
+	Filtered     uint64 `json:"filtered"` // messages that did not match the filter
 	Expired      uint64 `json:"expired"`  // messages whose MQTT expiry passed while the shovel held them
 	// TargetDropped counts the messages that the length limits of a move's target queues have dropped while it was sending to
 	// them. They may be its own or others.
@@ -181,10 +181,8 @@ func (s *Service) describe(ctx context.Context, specs []*Spec, withoutLag bool) 
 func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Status {
 	source, _, last := t.State()
 	lag := int64(-1)
-	if source != nil && !withoutLag {
-		if n, err := source.Lag(ctx); err == nil {
-			lag = n
-		}
+	if !withoutLag {
+		lag = t.lag(ctx, source)
 	}
 
 	t.progressMu.Lock()
@@ -207,11 +205,33 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 		status.TargetFull = kernel.CauseOf(blocked) == kernel.CauseNoRoom
 	} else if source != nil {
 		status.State = string(Running)
+		failure := t.announceFailure.Load()
 		if delayed := t.delay(); delayed != nil {
 			status.Reason = []byte(delayed.Error())
+		} else if failure != nil {
+			status.Reason = []byte((*failure).Error())
 		}
 	}
 	return status
+}
+
+// lag returns Status.Lag. source is nil while it is closed, as when the target has been unreachable from the start.
+func (t *shovelTask) lag(ctx context.Context, source Source) int64 {
+	var n int64
+	var err error
+	switch topic, g := findSource(t.s.cfg.View.State(), t.spec); {
+	case source != nil:
+		n, err = source.Lag(ctx)
+	case g == nil || t.spec.IsMove():
+		return -1
+	default:
+		n, err = t.s.backlog(ctx, topic, g)
+	}
+
+	if err != nil {
+		return -1
+	}
+	return n
 }
 
 // fault returns why a running shovel is blocked, or nil.

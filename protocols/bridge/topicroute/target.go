@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -37,6 +38,7 @@ type routeTarget struct {
 	// These are reused for each record.
 	record  kernel.Record
 	address []byte
+	delay   time.Duration // of a template that begins with kernel.DelayedPrefix
 }
 
 // Send implements shovel.Target.
@@ -62,10 +64,8 @@ func (t *routeTarget) publish(m *shovel.Message, token uint64) error {
 		if matched, err = t.publisher.ToExchange(t.route.Exchange, address, &t.record, opt, token); err == nil && matched == 0 {
 			err = shovel.ErrUnroutable
 		}
-	case t.route.Retain:
-		_, err = t.publisher.Retain(address, &t.record, token)
 	default:
-		_, err = t.publisher.ToTopic(address, &t.record, token)
+		_, err = t.publisher.Send(address, &t.record, publish.Options{Retain: t.route.Retain, Delay: t.delay}, token)
 	}
 	return err
 }
@@ -123,6 +123,13 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 	if t.address, err = t.template.Expand(t.address[:0], m); err != nil {
 		return "", opt, err
 	}
+	address = string(t.address)
+	if !r.ToExchange {
+		if address, t.delay, err = kernel.CutDelay(address, r.Retain); err != nil {
+			return "", opt, err
+		}
+		t.address = append(t.address[:0], address...)
+	}
 
 	if r.ToExchange {
 		add(kernel.HeaderExchange, []byte(r.Exchange))
@@ -145,5 +152,5 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 	}
 	amqpmessage.KeepUserProperties(m, v)
 	add(kernel.HeaderRouted, []byte(r.Name))
-	return string(t.address), opt, nil
+	return address, opt, nil
 }

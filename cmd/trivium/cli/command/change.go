@@ -52,6 +52,7 @@ var Changes = map[string]change{
 	"shovel start":           {done: "Started shovel $1 $in"},
 	"shovel stop":            {done: "Stopped shovel $1 $in"},
 	"shovel delete":          {done: "Deleted shovel $1 $in", discards: true},
+	"link delete":            {done: "Deleted link $1 $in"},
 	"policy set":             {done: "Set policy $1 $in"},
 	"policy delete":          {done: "Deleted policy $1 $in"},
 	"definitions import":     {done: "Imported the definitions in $1"},

@@ -117,11 +117,11 @@ var shovelSections = []section{
 	{"Shovel", nil, []command.Column{
 		{"Name", "name"}, {"Tenant", "vhost"}, {"Type", "type"}, {"State", "state"}, {"Reason", "reason"},
 		{"Last error", "last_error"}, {"Warning", "warning"}, {"Node", "node"}, {"Runs as", "user"},
-		{"Outlives its user", "outlives_user"},
+		{"Outlives its user", "outlives_user"}, {"State topic", "state_topic"},
 	}},
 	{"Source", nil, []command.Column{
 		{"Protocol", "src_protocol"}, {"URI", "src_uri"}, {"Queue", "src_queue"}, {"Exchange", "src_exchange"},
-		{"Key", "src_exchange_key"}, {"Topic", "src_topic"}, {"Filter", "filter"},
+		{"Key", "src_exchange_key"}, {"Topic", "src_topic"}, {"Filter", "filter"}, {"Otherwise", "otherwise_queue"},
 	}},
 	{"Target", nil, []command.Column{
 		{"Protocol", "dest_protocol"}, {"URI", "dest_uri"}, {"Queue", "dest_queue"}, {"Exchange", "dest_exchange"},

@@ -17,7 +17,7 @@ func redriveMessages(a *command.App) *cobra.Command {
 	cmd := a.Verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1,
 		func(c *command.Client, args []string) error {
 			req := api.RedriveRequest{ObjectPath: a.Object(args[0]), StartOnce: flags.once}
-			req.Body.Filter = flags.spec()
+			req.Body.Filter = flags.spec
 			switch {
 			case dryRun && flags.detach:
 				return command.Usagef("give either --dry-run or --detach")

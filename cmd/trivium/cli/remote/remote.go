@@ -19,7 +19,7 @@ func Commands(a *command.App, certs *cobra.Command) []*cobra.Command {
 		policyCommand(a), quotaCommand(a), definitionsCommand(a), nodeCommand(a),
 		clusterCommand(a, certs), tieredStorageCommand(a), acceptLossCommand(a),
 		backupCommand(a), shovelCommand(a), logLevelCommand(a),
-		traceCommand(a), debugCommand(a), statusCommand(a), retainedCommand(a),
+		traceCommand(a), debugCommand(a), statusCommand(a), retainedCommand(a), linkCommand(a),
 	}
 }
 

@@ -33,11 +33,11 @@ var errCaseWithoutText = command.Usagef("--ignore-case has no effect without a t
 
 // searchFlags are the flags of a search command.
 type searchFlags struct {
-	text, key, topic, trace, since, until, cursor string
-	headers, fields                               []string
-	ignoreCase, byArrival                         bool
-	state                                         api.StateCondition
-	limit                                         int
+	text, key, topic, trace, where, since, until, cursor string
+	headers, fields                                      []string
+	ignoreCase, byArrival                                bool
+	state                                                api.StateCondition
+	limit                                                int
 }
 
 // searchPage is a response of the search API.
@@ -103,9 +103,34 @@ func (s *searchFlags) registerConditions(cmd *cobra.Command, event string) {
 	f.StringArrayVar(&s.headers, "header", nil, "`NAME[=VALUE]` of a header or property; may be repeated")
 	f.StringArrayVar(&s.fields, "field", nil,
 		"`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; also !=, <, <=, > and >=; may be repeated")
+	addWhereFlag(cmd, &s.where)
 	f.StringVar(&s.since, "since", "", "earliest `time`, such as 2026-01-31T12:00:00Z, or an age such as 2h")
 	f.StringVar(&s.until, "until", "", "`time` or age before which the messages "+event)
 }
+
+// addWhereFlag adds --where to cmd.
+func addWhereFlag(cmd *cobra.Command, where *string) {
+	cmd.Flags().Var((*whereFlag)(where), "where",
+		"`condition` as in SQL, on JSON fields, header.NAME, key and topic, such as \"value > 80 or kind = 'vibration'\"")
+}
+
+// whereFlag is the value of --where. It implements pflag.Value.
+type whereFlag string
+
+// Set refuses an empty condition, as from an unset variable, and a second one. Either would select more messages than meant.
+func (w *whereFlag) Set(condition string) error {
+	switch {
+	case condition == "":
+		return errors.New("an empty condition would select all messages")
+	case *w != "":
+		return errors.New("give one --where, and join its parts with and or or")
+	}
+	*w = whereFlag(condition)
+	return nil
+}
+
+func (w *whereFlag) String() string { return string(*w) }
+func (w *whereFlag) Type() string   { return "string" }
 
 // conditions returns the search conditions that the flags give. args may hold the text to search for.
 func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.Conditions, err error) {
@@ -133,6 +158,7 @@ func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.C
 		TraceParent: s.trace,
 		Headers:     s.headers,
 		Fields:      s.fields,
+		Where:       s.where,
 	}
 	if conditions.Since, err = command.TimeFlag("since", s.since, now); err != nil {
 		return conditions, err

@@ -59,9 +59,10 @@ func shovelCommand(a *command.App) *cobra.Command {
 
 func setShovel(a *command.App) *cobra.Command {
 	var stopped bool
-	var user string
+	var user, otherwise string
 	var filter filterFlags
-	cmd := a.Verb("set NAME KEY=VALUE...", "Create or replace a shovel, with the keys of RabbitMQ's dynamic shovels", 2, 64,
+	var cmd *cobra.Command
+	cmd = a.Verb("set NAME KEY=VALUE...", "Create or replace a shovel, with the keys of RabbitMQ's dynamic shovels", 2, 64,
 		func(c *command.Client, args []string) error {
 			value, err := command.Arguments(args[1:])
 			if err != nil {
@@ -69,23 +70,23 @@ func setShovel(a *command.App) *cobra.Command {
 			}
 
 			command.ConvertDurations(value)
-			if spec := filter.spec(); !spec.IsZero() {
+			if !filter.spec.IsZero() {
 				if value["src-filter"] != nil {
 					return command.Usagef("give either src-filter or the flags that select messages")
 				}
-				value["src-filter"] = spec
+				value["src-filter"] = filter.spec
+			}
+			if cmd.Flags().Changed("otherwise") {
+				if otherwise == "" || value["otherwise-queue"] != nil {
+					return command.Usagef("give the name of one queue, with either --otherwise or otherwise-queue")
+				}
+				value["otherwise-queue"] = otherwise
 			}
 
 			tenant := cmp.Or(a.Tenant, command.DefaultTenant)
-			if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
-				value["dead-letter-queue"] = string(raw)
-			}
+			keepAsText(value, "dead-letter-queue", "otherwise-queue", "state-topic")
 			for _, side := range []string{"src", "dest"} {
-				for _, key := range []string{"queue", "exchange", "exchange-key", "topic"} { // a name may look like a number
-					if raw, ok := value[side+"-"+key].(json.RawMessage); ok && raw[0] != '"' {
-						value[side+"-"+key] = string(raw)
-					}
-				}
+				keepAsText(value, side+"-queue", side+"-exchange", side+"-exchange-key", side+"-topic")
 				if value[side+"-uri"] == nil {
 					scheme := "amqp"
 					if protocol, _ := value[side+"-protocol"].(string); protocol == "mqtt" || protocol == "kafka" {
@@ -106,54 +107,67 @@ func setShovel(a *command.App) *cobra.Command {
 		})
 
 	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant. An http or https URI as the target is a webhook.\n" +
-		"The flags that select messages apply to an exchange, a topic or an MQTT filter as the source."
+		"The flags that select messages skip the others, unless --otherwise names a queue for them. A queue as the source needs that."
 	cmd.Example = `  trivium shovel set orders src-uri=amqp://app:secret@rabbitmq/shop src-queue=orders dest-queue=orders
-  trivium shovel set sensors src-uri=mqtt://mosquitto 'src-topic=sensors/#' dest-protocol=mqtt
+  trivium shovel set sensors 'src-uri=mqtt://mosquitto?client_id=trivium' 'src-topic=sensors/#' dest-protocol=mqtt
   trivium shovel set events src-uri=kafka://kafka:9092 src-topic=events dest-protocol=kafka dest-topic=events
-  trivium shovel set alarms src-protocol=mqtt 'src-topic=alarms/#' --field level=high dest-uri=https://example.com/hook dest-timeout=30s`
+  trivium shovel set alarms src-protocol=mqtt 'src-topic=alarms/#' --field level=high dest-uri=https://example.com/hook dest-timeout=30s
+  trivium shovel set check src-queue=readings dest-queue=valid --where 'value is number' --otherwise invalid`
 	filter.addTo(cmd)
+	cmd.Flags().StringVar(&otherwise, "otherwise", "", "`queue` for the messages that are not selected")
 	cmd.Flags().BoolVar(&stopped, "stopped", false, "define the shovel without starting it")
 	cmd.Flags().StringVar(&user, "run-as", "", "`user` whose permissions apply (default: you); only for administrators")
 	return cmd
 }
 
+// keepAsText turns the values of some keys into strings, because a name may look like a number.
+func keepAsText(value map[string]any, keys ...string) {
+	for _, key := range keys {
+		if raw, ok := value[key].(json.RawMessage); ok && raw[0] != '"' {
+			value[key] = string(raw)
+		}
+	}
+}
+
 // filterFlags select the messages of a shovel or a move.
 type filterFlags struct {
-	filter          predicate.Spec
+	spec            predicate.Spec // complete after parse
 	headers, fields []string
 }
 
-func (m *filterFlags) spec() predicate.Spec {
-	spec := m.filter
-	spec.Headers, spec.Fields = predicate.ParseConditions(m.headers), predicate.ParseConditions(m.fields)
-	return spec
-}
-
-// check refuses an empty --text or --key, which would select every message. An unset variable in a script easily causes
-// that mistake.
-func (m *filterFlags) check(cmd *cobra.Command, _ []string) error {
+// parse completes spec. It refuses an empty --text or --key, which would select every message. An unset variable in a
+// script easily causes that mistake.
+func (m *filterFlags) parse(cmd *cobra.Command, _ []string) (err error) {
 	changed := cmd.Flags().Changed
 	switch {
-	case changed("text") && m.filter.Text == "":
+	case changed("text") && m.spec.Text == "":
 		return command.Usagef("an empty --text has no effect, so all messages would be selected")
-	case changed("key") && m.filter.Key == "":
+	case changed("key") && m.spec.Key == "":
 		return command.Usagef("an empty --key has no effect, so all messages would be selected")
-	case m.filter.IgnoreCase && m.filter.Text == "":
+	case m.spec.IgnoreCase && m.spec.Text == "":
 		return errCaseWithoutText
+	}
+
+	if m.spec.Headers, err = predicate.ParseConditions(m.headers); err == nil {
+		m.spec.Fields, err = predicate.ParseConditions(m.fields)
+	}
+	if err != nil {
+		return command.Usagef("%v", err)
 	}
 	return nil
 }
 
 func (m *filterFlags) addTo(cmd *cobra.Command) {
-	cmd.PreRunE = m.check
+	cmd.PreRunE = m.parse
 
 	f := cmd.Flags()
-	f.StringVar(&m.filter.Text, "text", "", "only messages with this `text` in the payload, key or header values")
-	f.BoolVarP(&m.filter.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")
-	f.StringVar(&m.filter.Key, "key", "", "only messages with this record `key` or routing key")
+	f.StringVar(&m.spec.Text, "text", "", "only messages with this `text` in the payload, key or header values")
+	f.BoolVarP(&m.spec.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")
+	f.StringVar(&m.spec.Key, "key", "", "only messages with this record `key` or routing key")
 	f.StringArrayVar(&m.headers, "header", nil, "only messages with the header or property `NAME[=VALUE]`; may be repeated")
 	f.StringArrayVar(&m.fields, "field", nil,
 		"only messages with `PATH[=VALUE]` in a JSON payload; also !=, <, <=, > and >=; may be repeated")
+	addWhereFlag(cmd, &m.spec.Where)
 }
 
 // moveFlags are the flags that queue move and queue redrive share.
@@ -190,7 +204,7 @@ func moveMessages(a *command.App) *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.Verb("move NAME TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2,
 		func(c *command.Client, args []string) error {
-			body := api.MoveSettings{VHost: tenant, Failing: failing, MessageSelection: api.MessageSelection{Filter: flags.spec()}}
+			body := api.MoveSettings{VHost: tenant, Failing: failing, MessageSelection: api.MessageSelection{Filter: flags.spec}}
 			if toExchange {
 				body.Exchange = &args[1]
 			} else {

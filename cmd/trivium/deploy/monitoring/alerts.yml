@@ -28,8 +28,9 @@ groups:
           description: Run trivium status for the reason and what to do.
 
       # Every replay over Kafka can leave a group without members, whose warning lasts until its offsets expire.
+      # Links have an alert of their own.
       - alert: TriviumWarning
-        expr: max by (job, kind) (trivium_problems{severity="warning", kind!="unused_groups"}) > 0
+        expr: max by (job, kind) (trivium_problems{severity="warning", kind!~"unused_groups|link"}) > 0
         for: 15m
         labels:
           severity: warning
@@ -85,6 +86,17 @@ groups:
         annotations:
           summary: "An fsync on {{ $labels.instance }} takes over 100 ms"
           description: Publisher confirms are slow. Check the disk.
+
+  - name: trivium-sites
+    rules:
+      - alert: TriviumLinkDown
+        expr: max by (vhost, link) (trivium_link_up) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} in {{ $labels.vhost }} is down"
+          description: Check that site and its network. If it is retired, run trivium link delete.
 
   - name: trivium-messages
     rules:

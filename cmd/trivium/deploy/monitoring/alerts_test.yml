@@ -37,6 +37,7 @@ tests:
     input_series:
       - {series: 'trivium_problems{job="trivium",instance="n1",kind="full_queue",severity="warning"}', values: 1x30}
       - {series: 'trivium_problems{job="trivium",instance="n1",kind="unused_groups",severity="warning"}', values: 1x30}
+      - {series: 'trivium_problems{job="trivium",instance="n1",kind="link",severity="warning"}', values: 1x30}
       - {series: 'trivium_problems{job="trivium",instance="n1",kind="refusals",severity="warning"}', values: 0x20 1x10}
     alert_rule_test:
       - {alertname: TriviumWarning, eval_time: 10m, exp_alerts: []}
@@ -202,3 +203,19 @@ tests:
             exp_annotations:
               summary: Standby 9 of cluster trivium is behind
               description: A disaster would lose more than the last moments. Run trivium status for the cause.
+
+  # The series of lyon moves to another node with the leader.
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_link_up{job="trivium-objects",instance="n1",vhost="/",link="lyon"}', values: 1 0x2 stale}
+      - {series: 'trivium_link_up{job="trivium-objects",instance="n2",vhost="/",link="lyon"}', values: _x4 0x10}
+      - {series: 'trivium_link_up{job="trivium-objects",instance="n2",vhost="/",link="porto"}', values: 1x5 0x2 1x6}
+    alert_rule_test:
+      - {alertname: TriviumLinkDown, eval_time: 4m, exp_alerts: []}
+      - alertname: TriviumLinkDown
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {vhost: /, link: lyon, severity: warning}
+            exp_annotations:
+              summary: Link lyon in / is down
+              description: Check that site and its network. If it is retired, run trivium link delete.
