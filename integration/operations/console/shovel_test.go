@@ -7,6 +7,12 @@ import (
 	"github.com/trivium-mq/trivium/integration/support/harness"
 )
 
+// TestBrowserTakesConditions also covers otherwise queues and links; see integration/support/clients/console_conditions.js.
+func TestBrowserTakesConditions(t *testing.T) {
+	needBrowser(t)
+	runBrowserScript(t, "console_conditions.js")
+}
+
 // TestBrowserSendsDeadLettersBack drives Chromium; see integration/support/clients/console_shovels.js.
 func TestBrowserSendsDeadLettersBack(t *testing.T) {
 	harness.NeedProgram(t, "chromium")

@@ -42,7 +42,7 @@ async function logIn(page, name, password) {
 
 // The menu entries that have several pages.
 const entries = {
-  Routing: ["Exchanges", "Routes", "Shovels", "Route test"],
+  Routing: ["Exchanges", "Routes", "Shovels", "Links", "Route test"],
   MQTT: ["Topic tree", "Retained messages", "MQTT sessions"],
   Kafka: ["Kafka groups", "Transactions"],
   Clients: ["Connections", "Client events", "Trace"],

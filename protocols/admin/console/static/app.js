@@ -22,6 +22,7 @@ import { Policies } from "./pages/policies.js";
 import { PageProblems } from "./pages/problems.js";
 import { Queues, Topics } from "./pages/queues.js";
 import { Memory } from "./pages/memory.js";
+import { Links } from "./pages/links.js";
 import { Quotas } from "./pages/quotas.js";
 import { Retained } from "./pages/retained.js";
 import { RouteTest } from "./pages/route-test.js";
@@ -56,6 +57,7 @@ const menu = [
       { segment: "exchanges", title: "Exchanges", list: Exchanges, detail: Exchange },
       { segment: "routes", title: "Routes", list: Routes },
       { segment: "shovels", title: "Shovels", list: Shovels, detail: Shovel },
+      { segment: "links", title: "Links", list: Links },
       { segment: "route-test", title: "Route test", list: RouteTest, oneTenant: true },
     ],
   },

@@ -21,7 +21,7 @@ import { deathReason } from "./deaths.js";
 import { Preview } from "../payload/viewer.js";
 import { settledOrDead, states as queueStates } from "./message-states.js";
 import { MessageDetails } from "./messages.js";
-import { SearchError, SearchForm, useSearch } from "./search.js";
+import { SearchError, SearchForm, useSearch, whereInput } from "./search.js";
 
 const inputs = [
   { name: "message_id", label: "Message ID" },
@@ -31,6 +31,7 @@ const inputs = [
   { name: "traceparent", label: "Trace", placeholder: "traceparent or trace ID" },
   { name: "since", label: "Arrived from", type: "datetime-local" },
   { name: "until", label: "Arrived until", type: "datetime-local" },
+  whereInput,
 ];
 
 const placeKinds = {

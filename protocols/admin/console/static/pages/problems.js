@@ -16,6 +16,7 @@ const pages = {
   session: (p) => ["sessions", p.vhost, p.object],
   route: () => ["routes"],
   shovel: () => ["shovels"],
+  link: () => ["links"],
   node: () => ["cluster"],
   data_group: () => ["cluster"],
 };

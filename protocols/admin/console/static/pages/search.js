@@ -5,6 +5,7 @@ import { Alert, Button, Card, Empty, html } from "../components.js";
 import { notify } from "../dialogs.js";
 import { count, dateTime, plural } from "../format.js";
 import { route, setQuery } from "../state.js";
+import { exampleCondition } from "./message-filter.js";
 import { useCurrentStates } from "./message-states.js";
 import { Messages } from "./messages.js";
 import { replayMessages } from "./replay.js";
@@ -12,6 +13,8 @@ import { downloadMatches } from "./search-download.js";
 
 /** A search pauses after this many further matches. */
 const matchesPerRun = 200;
+
+export const whereInput = { name: "where", label: "Condition", placeholder: exampleCondition, isWide: true };
 
 const inputs = [
   { name: "key", label: "Key", placeholder: "Record or routing key" },
@@ -21,6 +24,7 @@ const inputs = [
   { name: "since", label: "From", type: "datetime-local" },
   { name: "until", label: "Until", type: "datetime-local" },
   { name: "by_arrival", label: "Times refer to", options: { "": "First publish", true: "Arrival here" } },
+  whereInput,
 ];
 
 /** A queue's messages may have been moved or dead-lettered into it, and people ask when they came there. */
@@ -188,7 +192,7 @@ export function SearchForm({ inputs, onSearch, onEdit }) {
         <${Button} type="submit" variant="primary" icon="search">Search<//>
       </div>
       <div class="conditions">
-        ${inputs.map(({ label, initial, ...input }) => html`<label>${label}<${Condition} ...${input} /></label>`)}
+        ${inputs.map(({ label, initial, isWide, ...input }) => html`<label class=${isWide ? "wide" : null}>${label}<${Condition} ...${input} /></label>`)}
       </div>
     </form>`;
 }
@@ -197,6 +201,7 @@ export function SearchForm({ inputs, onSearch, onEdit }) {
 export function SearchError({ error }) {
   const message = error.message
     .replace(/^give at least one of .*/, "Fill in at least one field.")
+    .replace("--where (in the API: where)", "“Condition”")
     .replace(/^the time range is empty.*/, "The end of the time range must be later than its start.");
   return html`<${Alert}>${message}<//>`;
 }

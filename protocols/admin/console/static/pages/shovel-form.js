@@ -17,8 +17,13 @@ export const definitionUrl = ({ vhost, name }) => path`parameters/shovel/${vhost
 
 const isWebhook = (v) => v.destKind === "http";
 
-/** Only a source that is copied can have a filter. */
+/** A source that is not copied would lose the messages that a filter skips. */
 const isCopied = (v) => v.srcKind !== "queue";
+
+const selects = (v) => v.by !== "all";
+
+const hasRemoteMqttEnd = (v) =>
+  ["src", "dest"].some((side) => /^mqtts?:\/\/[^/]/i.test(v[`${side}Uri`] ?? "") && v[`${side}Kind`] === "mqtt");
 
 const originOf = (url) => URL.parse(url)?.origin;
 
@@ -53,8 +58,10 @@ function webhookKeys(v) {
 function keysOf(v) {
   return {
     ...endpointKeys("src", v),
-    "src-filter": isCopied(v) && v.by !== "all" ? filterOf(v) : undefined,
+    "src-filter": selects(v) ? filterOf(v) : undefined,
+    "otherwise-queue": (selects(v) && v.otherwise) || undefined,
     ...(isWebhook(v) ? webhookKeys(v) : endpointKeys("dest", v)),
+    "state-topic": (hasRemoteMqttEnd(v) && v.stateTopic) || undefined,
     "dead-letter-queue": v.dead || undefined,
     ...v.more,
   };
@@ -79,6 +86,7 @@ function filterValues(filter) {
   const [[by, selector] = [], ...others] = Object.entries(selectors);
   if (others.length === 0 && by === "text") return { by, value: selector, matchCase: !ignoresCase };
   if (others.length === 0 && by === "key") return { by, value: selector };
+  if (others.length === 0 && by === "where") return { by, where: selector };
 
   const hasOneCondition = others.length === 0 && (by === "headers" || by === "fields") && selector.length === 1;
   if (!hasOneCondition || !selector[0].value) return { by: "all" };
@@ -99,6 +107,8 @@ function valuesOf(definition, vhost, url) {
     concurrency: Number(definition["dest-concurrency"]) || null,
     attempts: Number(definition["dest-max-attempts"]) || null,
     timeout: parseDuration(definition["dest-timeout"] ?? ""),
+    otherwise: definition["otherwise-queue"],
+    stateTopic: definition["state-topic"],
     dead: definition["dead-letter-queue"],
   };
 
@@ -192,14 +202,21 @@ function endpointFields(side, title, old) {
 /** What differs from a move in the fields of a shovel's filter, by their names. */
 const filterChanges = {
   by: { options: { ...filterFields[0].options, all: "All" } },
-  value: { help: "The other messages are counted and passed over." },
+  value: { help: undefined },
 };
 
-const sourceFilterFields = filterFields.map((field) => ({
-  ...field,
-  ...filterChanges[field.name],
-  when: (v) => isCopied(v) && (field.when?.(v) ?? true),
-}));
+const sourceFilterFields = [
+  ...filterFields.map((field) => ({ ...field, ...filterChanges[field.name] })),
+  {
+    name: "otherwise",
+    label: "Otherwise queue",
+    help: (v) => `For the other messages.${isCopied(v) ? " Without it, they are counted and passed over." : ""}`,
+    when: selects,
+    check: (name, v) =>
+      !name && !isCopied(v) && "A queue as the source needs this, or the other messages would be lost.",
+    apiName: "otherwise-queue",
+  },
+];
 
 function webhookFields(old) {
   const secretHelp = (name, otherwise) => (v) =>
@@ -281,6 +298,14 @@ function settingFields(old) {
     ...endpointFields("dest", "Target", old),
     ...webhookFields(old),
     {
+      name: "stateTopic",
+      label: "State topic",
+      placeholder: "$SYS/broker/connection/ID/state",
+      help: "The shovel retains 1 there at the other MQTT broker while it is connected, and 0 otherwise.",
+      when: hasRemoteMqttEnd,
+      apiName: "state-topic",
+    },
+    {
       name: "dead",
       label: "Dead-letter queue",
       help: "For messages that the target refuses for good. Leave empty for one with the shovel's name.",
@@ -342,14 +367,14 @@ const pickHeader = (v, secrets, name) =>
 function backlogField(old, waiting) {
   const known =
     waiting >= 0 ? `${waiting.toLocaleString("en-US")} waited when this form opened` : "their number is unknown";
-  const hasNewFilter = (v) => v.by !== "all" && JSON.stringify(filterOf(v)) !== JSON.stringify(filterOf(old));
+  const hasNewFilter = (v) => selects(v) && JSON.stringify(filterOf(v)) !== JSON.stringify(filterOf(old));
   const mayHaveNewRawFilter = (v) => v.more.includes("src-filter") && v.more !== JSON.stringify(old.more);
   return {
     name: "discards",
     label: `Discard the waiting messages that do not match (${known})`,
     type: "checkbox",
     value: false,
-    when: (v) => isCopied(v) && (hasNewFilter(v) || mayHaveNewRawFilter(v)),
+    when: (v) => isCopied(v) && !(selects(v) && v.otherwise) && (hasNewFilter(v) || mayHaveNewRawFilter(v)),
     check: (isTicked) => !isTicked && "Confirm this, or let the shovel move its waiting messages first.",
   };
 }

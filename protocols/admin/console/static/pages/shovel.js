@@ -4,11 +4,11 @@ import { hasRole, useApi } from "../api.js";
 import { Alert, Button, Card, Facts, Link, Loaded, Page, Pairs, Stats, html } from "../components.js";
 import { count } from "../format.js";
 import { definitionUrl } from "./shovel-form.js";
-import { Actions, Endpoint, State, statusUrl, waiting } from "./shovels.js";
+import { Actions, Endpoint, OtherwiseQueue, State, statusUrl, waiting } from "./shovels.js";
 
 /** The keys of a definition that the page shows under a label of their own. */
 const labelledKeys =
-  /^((src|dest)-(uri|protocol|queue|exchange|exchange-key|topic)|src-filter|dest-(secret|previous-secret|headers|concurrency|max-attempts|timeout)|dead-letter-queue)$/;
+  /^((src|dest)-(uri|protocol|queue|exchange|exchange-key|topic)|src-filter|otherwise-queue|state-topic|dest-(secret|previous-secret|headers|concurrency|max-attempts|timeout)|dead-letter-queue)$/;
 
 /** The URL of a webhook. Its path may be a secret, so it is shown only on request, and only to an administrator. */
 function WebhookUrl({ shovel }) {
@@ -45,6 +45,7 @@ function Settings({ shovel: s }) {
     ["From", html`<${Endpoint} shovel=${s} side="src" />`],
     ["Source key", s.src_exchange_key],
     ["Filter", s.filter ? html`<${Pairs} of=${s.filter} />` : "All messages"],
+    s.otherwise_queue && ["Otherwise queue", html`<${OtherwiseQueue} shovel=${s}>${s.otherwise_queue}<//>`],
     isWebhook
       ? ["URL", html`<${WebhookUrl} key=${s.dest_uri} shovel=${s} />`]
       : ["To", html`<${Endpoint} shovel=${s} side="dest" />`],
@@ -54,6 +55,7 @@ function Settings({ shovel: s }) {
       "Dead-letter queue",
       s.dead_lettered > 0 ? html`<${Link} to=${deadLetters}>${s.dead_letter_queue}<//>` : s.dead_letter_queue,
     ],
+    ["State topic", s.state_topic],
     ["Runs as", s.user || "The broker"],
     ["Node", s.node],
     ["Last error", s.last_error],

@@ -66,11 +66,23 @@ function DeadLetters({ shovel: s }) {
   return html`<${Link} to=${["queues", s.dead_letter_vhost, s.dead_letter_queue]}>${plural(s.dead_lettered, "dead letter")}<//>`;
 }
 
+/** Links to the queue for the messages that a shovel does not select. */
+export function OtherwiseQueue({ shovel: s, children }) {
+  return html`<${Link} to=${["queues", s.dead_letter_vhost, s.otherwise_queue]}>${children}<//>`;
+}
+
+function Filtered({ shovel: s }) {
+  const messages = plural(s.filtered, "message");
+  return s.otherwise_queue
+    ? html`<${OtherwiseQueue} shovel=${s}>${messages} sent to ${s.otherwise_queue}<//>`
+    : html`<${Muted}>${messages} filtered out<//>`;
+}
+
 /** The messages that did not reach the target. */
 function Undelivered({ shovel: s }) {
   return html`
     ${s.dead_lettered > 0 && html`<div><${DeadLetters} shovel=${s} /></div>`}
-    ${s.filtered > 0 && html`<div><${Muted}>${plural(s.filtered, "message")} filtered out<//></div>`}
+    ${s.filtered > 0 && html`<div><${Filtered} shovel=${s} /></div>`}
     ${s.expired > 0 && html`<div><${Muted}>${plural(s.expired, "message")} expired<//></div>`}
     ${s.unroutable > 0 && html`<div><${Muted}>${plural(s.unroutable, "unroutable message")}<//></div>`}`;
 }
