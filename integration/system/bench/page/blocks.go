@@ -32,18 +32,20 @@ func (r *renderer) block(name string) string {
 	}
 
 	content, ok := map[string]func() string{
-		"machine":   r.machine,
-		"wins":      r.wins,
-		"stack":     r.stack,
-		fastDevices: r.fastDevices,
-		"memory":    r.memory,
-		"http":      r.http,
-		"errors":    r.errorCounts,
-		"replay":    r.replay,
-		"repair":    r.repair,
-		"nodes":     r.nodes,
-		"features":  r.features,
-		"headlines": r.headlines,
+		"machine":    r.machine,
+		"wins":       r.wins,
+		"stack":      r.stack,
+		fastDevices:  r.fastDevices,
+		"memory":     r.memory,
+		"http":       r.http,
+		"conditions": r.conditions,
+		"uplinks":    r.uplinks,
+		"errors":     r.errorCounts,
+		"replay":     r.replay,
+		"repair":     r.repair,
+		"nodes":      r.nodes,
+		"features":   r.features,
+		"headlines":  r.headlines,
 	}[name]
 	if !ok {
 		r.fail("there is no block %s", name)

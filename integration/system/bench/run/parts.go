@@ -103,6 +103,7 @@ var parts = []part{
 	},
 	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
 	{name: "http", minutes: 0.7, benchmark: "HTTP.*"},
+	{name: "shovels", minutes: 1, benchmark: "Shovels", trial: "-shovel-readings 10000"},
 	{
 		name:      "failures",
 		minutes:   8,
