@@ -237,3 +237,25 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 	return context.WithTimeout(ctx, rpc.Timeout)
 }
+
+// An Updater commits commands, as [Client.Update] does.
+type Updater func(ctx context.Context, fn func(*Tx) error) (revision uint64, err error)
+
+// UpdateCopy returns an Updater whose commands change only a private copy of a catalog. It calls onApply after each
+// command, never waits, and is not safe for concurrent use.
+func UpdateCopy(original *catalog.State, onApply func(before, after *catalog.State, changes []catalog.Op)) Updater {
+	state := original
+	return func(ctx context.Context, fn func(*Tx) error) (uint64, error) {
+		tx := &Tx{State: state, locks: lockSet{}}
+		if err := cmp.Or(preconditionOf(ctx).verify(original), fn(tx)); err != nil {
+			return 0, err
+		}
+
+		after, res, err := state.Apply(tx.ops)
+		if err == nil {
+			onApply(state, after, res.Changes)
+			state = after
+		}
+		return res.Revision, err
+	}
+}

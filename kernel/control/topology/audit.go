@@ -35,5 +35,7 @@ func (c *Client) auditBinding(action string, b *kernel.Binding, err error) {
 func (c *Client) audit(e audit.Entry) {
 	e.By = audit.Actor{User: c.identity.User, Peer: c.info.Remote, Protocol: c.info.Protocol}
 	e.Tenant = c.tenant.Name()
-	c.s.cfg.Audit.Write(e)
+	if !c.s.isCopy() {
+		c.s.cfg.Audit.Write(e)
+	}
 }

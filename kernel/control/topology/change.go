@@ -65,7 +65,7 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 	}
 	defer release()
 
-	revision, err = s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+	revision, err = s.updater(ctx, func(tx *controller.Tx) error {
 		release()
 		ch = change{s: s, ctx: ctx, tx: tx, tenant: tenant, state: tx.State}
 		tx.RLock(tenant.Name())
@@ -189,6 +189,10 @@ const syncTimeout = 5 * time.Second
 // topics if none are given. It reports no error: the change is committed, and a later leader
 // applies it too.
 func (s *Service) sync(ctx context.Context, loc kernel.Location, topics ...kernel.TopicID) {
+	if s.isCopy() {
+		return
+	}
+
 	req := &datagrouppb.SyncRequest{Revision: s.view.State().Revision()}
 	for _, id := range topics {
 		req.Topics = append(req.Topics, id[:])

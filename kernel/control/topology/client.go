@@ -110,6 +110,11 @@ func (s *Service) ActorIn(dir *access.Directory, tenant *metacache.Tenant, owner
 	return c
 }
 
+// NewClientLike returns a client with the identity of a client of another service. It must not declare exclusive queues.
+func (s *Service) NewClientLike(c *Client) (*Client, error) {
+	return s.NewClient(c.Identity(), c.info, c.id, c.operator)
+}
+
 // Probe returns a client without a connection, which decides requests as a connection of an identity would.
 // namesSession is its kernel.ConnectionInfo.SessionClientID.
 func (s *Service) Probe(tenant *metacache.Tenant, id kernel.Identity, clientID string, namesSession bool) *Client {

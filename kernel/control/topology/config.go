@@ -98,9 +98,9 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 }
 
 // ReplaceSettings gives an existing topic the Config and the Retention of want in one commit, so that a new cleanup
-// policy never runs with the old retention. If want.Log is set, the topic becomes a created one. With dryRun, it only
-// checks the change. The permission and the errors are those of AlterConfig.
-func (c *Client) ReplaceSettings(want *kernel.Topic, dryRun bool) error {
+// policy never runs with the old retention. If want.Log is set, the topic becomes a created one. The permission and
+// the errors are those of AlterConfig.
+func (c *Client) ReplaceSettings(want *kernel.Topic) error {
 	replace := func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
 		next := c.s.withKeptHistory(t)
 		if want.Log {
@@ -113,7 +113,7 @@ func (c *Client) ReplaceSettings(want *kernel.Topic, dryRun bool) error {
 			return nil, nil
 		}
 
-		if err := cmp.Or(checkMigratedSettings(t, next.Config), ch.applyPlacement(&next)); err != nil || dryRun {
+		if err := cmp.Or(checkMigratedSettings(t, next.Config), ch.applyPlacement(&next)); err != nil {
 			return nil, err
 		}
 		return &next, nil

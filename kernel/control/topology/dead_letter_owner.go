@@ -48,14 +48,7 @@ func (g shareGroup) deadLetterOwner() (kernel.Owner, *kernel.Queue) {
 // kernel.Limits.DeadLetterAuthor. The decision refuses if the owner or the author that has chosen the exchange may not
 // read the group's messages, or is denied that exchange. The dead letters must then stay in the group.
 func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress, author kernel.Owner) (Sender, access.Decision) {
-	return s.deadLetterSender(s.view.Directory(), addr, author)
-}
-
-func (s *Service) deadLetterSender(
-	dir *access.Directory,
-	addr kernel.ShareGroupAddress,
-	author kernel.Owner,
-) (Sender, access.Decision) {
+	dir := s.view.Directory()
 	from := Sender{DeadLetter: true, Tenant: addr.Tenant}
 	d := access.Decision{Allowed: true}
 	tenant, ok := s.view.Tenant(addr.Tenant)

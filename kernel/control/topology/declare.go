@@ -143,7 +143,7 @@ func (c *Client) declare(
 		return QueueInfo{}, err
 	}
 
-	if empty { // asking its leader would wait for the commit that creates the partition
+	if empty || c.s.isCopy() { // asking its leader would wait for the commit that creates the partition
 		return QueueInfo{Name: name, Type: q.Type}, nil
 	}
 

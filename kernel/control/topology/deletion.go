@@ -45,28 +45,15 @@ func (s *Service) hasConsumerGroup(ctx context.Context, t *kernel.Topic) bool {
 	return read || err != nil
 }
 
-// Deletion says what is deleted together with a share group.
-type Deletion struct {
-	Topic    bool // with its records
-	Bindings bool // those to the topic
-}
-
-// PreviewDeletion returns what DeleteQueue would now delete with the share group at addr.
-func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAddress) Deletion {
-	state := s.view.State()
-	g, ok := findGroup(state, addr)
-	if ok && g.topic.IsCollector() && g.isOwnQueue() {
-		return Deletion{Topic: true, Bindings: true}
+// TryDeletion deletes the share group at an address as DeleteQueue does, whatever its messages and its owner. The service
+// must be on a copy of the catalog.
+func (s *Service) TryDeletion(ctx context.Context, addr kernel.ShareGroupAddress) error {
+	tenant, hasTenant := s.view.Tenant(addr.Tenant)
+	g, hasGroup := findGroup(s.view.State(), addr)
+	if !hasTenant || !hasGroup || !s.isCopy() {
+		return NoQueue(addr.Tenant, metacache.QueueName(addr))
 	}
-	if !ok || g.topic.Log {
-		return Deletion{Bindings: ok && g.topic.IsUnclaimed() && g.isOwnQueue()}
-	}
-
-	last := state.ShareGroupCount(g.Topic) == 1
-	return Deletion{
-		Topic:    last && (g.topic.Auto || g.isOwnQueue()) && !s.keptForKafka(ctx, g.topic),
-		Bindings: last || g.isOwnQueue(),
-	}
+	return s.drop(ctx, tenant, g, (*change).dropQueue)
 }
 
 // isOwnQueue reports whether g is a topic's own group, unless a Kafka share consumer created it.

@@ -22,14 +22,6 @@ type ExchangeLogSpec struct {
 // DefaultLogTopic returns the name of an exchange's log topic unless another is chosen.
 func DefaultLogTopic(exchange string) string { return exchange + ".log" }
 
-// CheckExchangeLog validates the names of an exchange log. Errors: CodeAccessRefused, CodeInvalidName.
-func CheckExchangeLog(exchange, topic string) error {
-	if exchange == kernel.ExchangeDefault {
-		return errDefaultExchange()
-	}
-	return kernel.CheckNewTopicName(topic)
-}
-
 // ExchangeLogRights returns the permissions of an exchange log, or nil if they do not allow reading
 // the exchange and writing to the topic, so that nothing is logged.
 func ExchangeLogRights(dir *access.Directory, l *catalog.ExchangeLog) *access.Rights {
@@ -52,7 +44,7 @@ func (c *Client) allowExchangeLog(exchange, topic string) error {
 }
 
 // PutExchangeLog starts or replaces the log of an exchange, and reports whether there was none.
-// Replacing a log also needs the permissions to end it. Errors: those of CheckExchangeLog and
+// Replacing a log also needs the permissions to end it. Errors: those of
 // CreateTopic, CodeNotFound, and CodePrecondition if the topic is a queue.
 func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) {
 	l := catalog.ExchangeLog{
@@ -70,8 +62,11 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 		l.Owner = kernel.NewOwner(l.Owner.User())
 	}
 
+	if l.Exchange == kernel.ExchangeDefault {
+		return false, errDefaultExchange()
+	}
 	if err := cmp.Or(users.CheckRunsAs("exchange log", l.Owner.User()),
-		CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
+		kernel.CheckNewTopicName(l.Topic), c.checkPartitions(spec.Topic)); err != nil {
 		return false, err
 	}
 	if err := c.allowExchangeLog(l.Exchange, l.Topic); err != nil {

@@ -125,7 +125,7 @@ func (ch *change) checkQueueQuota(t *kernel.Topic) error {
 
 // checkDisk refuses a new durable topic or group while disk space is low.
 func (ch *change) checkDisk(t *kernel.Topic) error {
-	if durable(t) && ch.s.cfg.Alarms.Load().Disk.On {
+	if durable(t) && ch.s.cfg.Alarms.Load().Disk.On && !ch.s.isCopy() {
 		return errLowDisk
 	}
 	return nil

@@ -7,14 +7,18 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Stop is an object that a change of permissions stops, wholly or for some messages.
+// Stop is an object that does not work, wholly or for some messages.
 type Stop struct {
 	Tenant string
 	Kind   string // binding, exchange_log, queue, route or shovel
 	Name   string
 	User   string // its owner
-	Effect string // a clause, such as "stops: ..."
+	Effect string // StopsWholly, or what it does with some messages
+	Reason string
 }
+
+// StopsWholly is the Effect of an object that moves no message.
+const StopsWholly = "stops"
 
 // BindingName returns the name of a binding in a Stop. The name includes the source exchange, unless that is
 // kernel.ExchangeTopic.
@@ -28,19 +32,15 @@ func BindingName(b *kernel.Binding) string {
 	return b.Exchange + ": " + b.Key + " -> " + b.Queue
 }
 
-// Stops lists the bindings, exchange logs, routes and dead letters that work with the current permissions, but
-// not with those of after.
-func (s *Service) Stops(after *access.Directory) (list []Stop) {
-	now, state := s.view.Directory(), s.view.State()
-	// compare adds an object if its owner loses a right.
-	compare := func(stop Stop, decide func(*access.Directory) access.Decision) bool {
-		d := decide(after)
-		lost := !d.Allowed && decide(now).Allowed
-		if lost {
-			stop.Effect += ": it needs " + d.Explain()
+// Stops lists the bindings, exchange logs, routes and dead letters whose owners lack a right.
+func (s *Service) Stops() (list []Stop) {
+	dir, state := s.view.Directory(), s.view.State()
+	passes := func(stop Stop, effect string, d access.Decision) bool {
+		if !d.Allowed {
+			stop.Effect, stop.Reason = effect, "it needs "+d.Explain()
 			list = append(list, stop)
 		}
-		return lost
+		return d.Allowed
 	}
 
 	state.Bindings(func(b *catalog.Binding) {
@@ -48,25 +48,18 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 			return
 		}
 
-		author := func(dir *access.Directory) access.Author {
-			return dir.Author(now.DepartureTo(dir, b.Author).Binding(b.Author, b.Tenant, b.Binding, b.ByRule), b.Tenant)
-		}
-		stop := Stop{b.Tenant, "binding", BindingName(&b.Binding), b.Author.User(), "stops"}
-		if !compare(stop, func(dir *access.Directory) access.Decision { return author(dir).PartOfBinding(b.Binding, b.ByRule) }) {
-			stop.Effect = "skips messages"
-			compare(stop, func(dir *access.Directory) access.Decision { return author(dir).Binding(b.Binding, b.ByRule) })
+		stop := Stop{Tenant: b.Tenant, Kind: "binding", Name: BindingName(&b.Binding), User: b.Author.User()}
+		author := dir.Author(b.Author, b.Tenant)
+		if passes(stop, StopsWholly, author.PartOfBinding(b.Binding, b.ByRule)) {
+			passes(stop, "skips messages", author.Binding(b.Binding, b.ByRule))
 		}
 	})
 
 	state.ExchangeLogs(func(l *catalog.ExchangeLog) {
-		stop := Stop{l.Tenant, "exchange_log", l.Exchange, l.Owner.User(), "stops"}
-		rights := func(dir *access.Directory) *access.Rights {
-			return dir.OwnerRights(now.DepartureTo(dir, l.Owner).Transfer(l.Owner, l.Tenant), l.Tenant, "")
-		}
-		stores := func(dir *access.Directory) access.Decision { return rights(dir).ExchangeLog(l.Exchange, l.Topic) }
-		if !compare(stop, stores) && stores(after).Allowed && l.Exchange == kernel.ExchangeTopic {
-			stop.Effect = "skips messages"
-			compare(stop, func(dir *access.Directory) access.Decision { return rights(dir).MQTT(kernel.Read, "#") })
+		stop := Stop{Tenant: l.Tenant, Kind: "exchange_log", Name: l.Exchange, User: l.Owner.User()}
+		rights := dir.OwnerRights(l.Owner, l.Tenant, "")
+		if passes(stop, StopsWholly, rights.ExchangeLog(l.Exchange, l.Topic)) && l.Exchange == kernel.ExchangeTopic {
+			passes(stop, "skips messages", rights.MQTT(kernel.Read, "#"))
 		}
 	})
 
@@ -74,14 +67,13 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 		topic, _ := state.TopicByID(g.Topic)
 		tenant, ok := s.view.Tenant(g.Address.Tenant)
 		if r := g.Route; ok && r != nil {
-			next := s.ActorIn(after, tenant, now.DepartureTo(after, r.Owner).Transfer(r.Owner, r.Tenant))
-			if err := next.AllowRunningRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRunningRoute(r) == nil {
-				list = append(list, Stop{r.Tenant, "route", r.Name, r.Owner.User(), "stops: " + err.Error()})
+			if err := s.Actor(tenant, r.Owner).AllowRunningRoute(r); err != nil {
+				list = append(list, Stop{r.Tenant, "route", r.Name, r.Owner.User(), StopsWholly, err.Error()})
 			}
 		} else if limits := s.view.Limits(topic, g); limits != nil && limits.DeadLetter {
 			owner, _ := shareGroup{topic: topic, ShareGroup: g}.deadLetterOwner()
-			stop := Stop{g.Address.Tenant, "queue", metacache.QueueName(g.Address), owner.User(), "keeps or skips dead letters"}
-			compare(stop, func(dir *access.Directory) access.Decision { return s.decideDeadLetters(dir, g.Address, limits) })
+			stop := Stop{Tenant: g.Address.Tenant, Kind: "queue", Name: metacache.QueueName(g.Address), User: owner.User()}
+			passes(stop, "keeps or skips dead letters", s.decideDeadLetters(g.Address, limits))
 		}
 	})
 	return list
@@ -89,8 +81,8 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 
 // decideDeadLetters decides whether permissions let a group's dead letters go to the exchange and key in its limits. It
 // cannot check the destinations that depend on bindings or on a message's own key, which are known only during routing.
-func (s *Service) decideDeadLetters(dir *access.Directory, addr kernel.ShareGroupAddress, limits *kernel.Limits) access.Decision {
-	from, d := s.deadLetterSender(dir, addr, limits.DeadLetterAuthor)
+func (s *Service) decideDeadLetters(addr kernel.ShareGroupAddress, limits *kernel.Limits) access.Decision {
+	from, d := s.DeadLetterSender(addr, limits.DeadLetterAuthor)
 	switch key := limits.DeadLetterKey; {
 	case !d.Allowed:
 		return d

@@ -123,7 +123,7 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGr
 }
 
 // DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
-// see Service.PreviewDeletion. A missing queue is not an error. ifUnused and ifEmpty fail with
+// see deletion.go. A missing queue is not an error. ifUnused and ifEmpty fail with
 // CodePrecondition. As in RabbitMQ, a classic queue is empty even if it has unacknowledged messages.
 func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty bool) (ready int64, err error) {
 	counts, err := c.DeleteQueueAtMost(name, ifUnused, ifEmpty, AnyNumber)

@@ -75,26 +75,3 @@ func (s *Service) configure(t *kernel.Topic, config kernel.TopicConfig, changes 
 	}
 	t.Config = config
 }
-
-// PreviewSettings returns a topic as it would be after AlterConfig with some changes and, unless retentionMs is nil, after
-// UpdateTopic. It changes nothing. The permission and the errors are those of AlterConfig.
-func (c *Client) PreviewSettings(name string, changes []kernel.ConfigChange, retentionMs *int64) (next kernel.Topic, _ error) {
-	preview := func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
-		next = c.s.withKeptHistory(t)
-		all := changes
-		if retentionMs != nil {
-			next = c.s.asCreated(t)
-			all = slices.DeleteFunc(slices.Clone(changes), func(c kernel.ConfigChange) bool { return c.Name == kernel.RetentionMs })
-			all = append(all, kernel.ConfigChange{Name: kernel.RetentionMs, Value: strconv.FormatInt(*retentionMs, 10)})
-		}
-
-		config, err := t.Config.With(all)
-		if err == nil {
-			c.s.configure(&next, config, all)
-		}
-		return nil, err
-	}
-
-	err := c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure", preview)
-	return next, err
-}

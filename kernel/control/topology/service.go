@@ -91,6 +91,8 @@ type Service struct {
 
 	cfg        Config
 	view       *metacache.View
+	updater    controller.Updater
+	original   *Service // nil unless the service is on a copy of the catalog; see OnCopy
 	log        zerolog.Logger
 	limitLog   zerolog.Logger // rate-limited, for limits that clients reach
 	denials    *users.DenialLog
@@ -112,7 +114,7 @@ type Service struct {
 // New returns a service and registers it as the host's OnIdle hook.
 func New(cfg Config) *Service {
 	cfg.Limits = cfg.Limits.withDefaults()
-	s := &Service{cfg: cfg, view: cfg.View, log: cfg.Logger, denials: users.NewDenialLog(cfg.Logger)}
+	s := &Service{cfg: cfg, view: cfg.View, updater: cfg.Controller.Update, log: cfg.Logger, denials: users.NewDenialLog(cfg.Logger)}
 	s.limitLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cleanup.wake = make(chan struct{}, 1)
@@ -126,6 +128,18 @@ func New(cfg Config) *Service {
 	s.background.Go(s.runCleanup)
 	return s
 }
+
+// OnCopy returns a service that changes a copy of the catalog. It reports denials, but no change, and ignores alarms. It
+// has no data groups, so only those methods may be used that create or configure objects.
+func (s *Service) OnCopy(view *metacache.View, update controller.Updater) *Service {
+	cfg := s.cfg
+	cfg.View, cfg.Groups, cfg.Host, cfg.Logger = view, nil, nil, zerolog.Nop()
+	c := &Service{cfg: cfg, view: view, updater: update, original: cmp.Or(s.original, s), ctx: s.ctx, denials: s.denials}
+	c.recent.visible = view.Revision
+	return c
+}
+
+func (s *Service) isCopy() bool { return s.original != nil }
 
 // Close cancels pending changes and stops the background work. Clients that close afterwards
 // do not wait: their exclusive queues end with the process.

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -149,7 +150,7 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 		if err := checkTopicLimits(ch.state, ch.tenant.Policies(), t); err != nil {
 			return err
 		}
-		return ch.s.checkSpreadConsumers(ch.ctx, ch.tx.State, t)
+		return cmp.Or(ch.s.original, ch.s).checkSpreadConsumers(ch.ctx, t)
 	case len(t.Locations()) > 1:
 		return kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement,
 			"topic '%s' must keep %s=%s, because its partitions are in several data groups",
@@ -167,7 +168,8 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 
 // checkSpreadConsumers returns CodePrecondition if a consumer of a topic needs one leader. Such a consumer that joins
 // after the check is cancelled when it next loses its leader, and that happens before any partition moves.
-func (s *Service) checkSpreadConsumers(ctx context.Context, state *catalog.State, t *kernel.Topic) (err error) {
+func (s *Service) checkSpreadConsumers(ctx context.Context, t *kernel.Topic) (err error) {
+	state := s.view.State()
 	state.AnyShareGroup(t.ID, func(g *catalog.ShareGroup) bool {
 		counts, countErr := s.count(ctx, shareGroup{g, t, state.Revision()}, false)
 		err = countErr

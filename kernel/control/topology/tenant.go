@@ -61,7 +61,7 @@ func noAccess(id kernel.Identity) *kernel.Error {
 func (s *Service) updateTenant(ctx context.Context, name string, fn func(*controller.Tx, *kernel.Tenant) error) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+	_, err := s.updater(ctx, func(tx *controller.Tx) error {
 		tx.Lock(name)
 		old, _ := tx.State.Tenant(name)
 		return fn(tx, old)
@@ -87,7 +87,7 @@ func (s *Service) PutTenants(ctx context.Context, tenants []kernel.Tenant) error
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+	_, err := s.updater(ctx, func(tx *controller.Tx) error {
 		homes := make(map[uint32]int)
 		tx.State.Tenants(func(t *kernel.Tenant) { homes[t.Home]++ })
 		for _, t := range tenants {

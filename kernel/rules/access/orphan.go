@@ -59,16 +59,6 @@ func (d *Directory) Departures(users []string, deleted bool) *Departure {
 	return p
 }
 
-// DepartureTo returns the departure of an owner's user, if the change from d to next deletes that user.
-// Otherwise the result changes no owner.
-func (d *Directory) DepartureTo(next *Directory, owner kernel.Owner) *Departure {
-	_, existed := d.User(owner.User())
-	if _, exists := next.User(owner.User()); exists || !existed {
-		return &Departure{}
-	}
-	return d.Departure(owner.User(), true)
-}
-
 // Deletes reports whether owner is a departing user, and that user is deleted rather than disabled.
 func (p *Departure) Deletes(owner kernel.Owner) bool {
 	return p.deleted && p.users[owner.User()] && owner == kernel.NewOwner(owner.User())

@@ -50,6 +50,9 @@ func (l *Ledger) SetLimit(limit int64) { l.limit.Store(cmp.Or(limit, assumedLimi
 // SetHeap records the bytes that a garbage collection has just found in use.
 func (l *Ledger) SetHeap(live int64) { l.uncharged.Store(max(live-l.total.Load(), 0)) }
 
+// Limit returns the node's memory limit in bytes.
+func (l *Ledger) Limit() int64 { return l.limit.Load() }
+
 func (l *Ledger) capacity() int64 { return l.limit.Load() / 100 * capacityPercent }
 func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveDivisor }
 func (l *Ledger) free() int64     { return l.capacity() - l.total.Load() - l.uncharged.Load() }

@@ -44,6 +44,31 @@ func New(links ...auth.Link) *View {
 	return v
 }
 
+// Copy returns a view of the same catalog that changes independently. It shares the immutable tables, so its cost depends
+// only on the number of tenants. Its accounts are its own, and hold only the catalog.
+func (v *View) Copy() *View {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	c := New()
+	c.accounts.SetLimit(v.accounts.Limit())
+	c.state.Store(v.State())
+	c.directory.Store(v.Directory())
+
+	tenants := *c.tenants.Load()
+	for name, t := range *v.tenants.Load() {
+		spec, _ := v.State().Tenant(name)
+		next := &Tenant{view: c, name: name, account: c.accounts.Of(name), home: t.home, created: t.created}
+		next.account.SetQuota(spec.Quotas)
+		next.account.Add(account.Catalog, t.account.Held(account.Catalog))
+		next.policies.Store(t.Policies())
+		next.routes.Store(t.routes.Load())
+		next.table.Store(t.Table())
+		tenants[name] = next
+	}
+	return c
+}
+
 // State returns the catalog. It is at least as recent as any table loaded before the call.
 func (v *View) State() *catalog.State { return v.state.Load() }
 

@@ -43,18 +43,6 @@ func New(policies []*kernel.Policy) *Set {
 	return s
 }
 
-// With returns a copy of the set with p, which must have passed Check. p replaces a policy with the same name and
-// Operator flag. s may be nil.
-func (s *Set) With(p *kernel.Policy) *Set {
-	isReplaced := func(r rule) bool { return r.Name == p.Name && r.Operator == p.Operator }
-	next := &Set{
-		own:      slices.DeleteFunc(slices.Clone(s.rules(false)), isReplaced),
-		operator: slices.DeleteFunc(slices.Clone(s.rules(true)), isReplaced),
-	}
-	next.add([]*kernel.Policy{p})
-	return next
-}
-
 func (s *Set) add(policies []*kernel.Policy) {
 	for _, p := range policies {
 		re, err := pattern.Compile(p.Pattern)

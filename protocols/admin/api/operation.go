@@ -111,7 +111,7 @@ const (
 	// RefusesDryRun answers 400.
 	RefusesDryRun DryRun = iota
 	// ListsStops takes the parameter dry_run, and then responds with the objects that the change would stop, as a list
-	// of [Owned], instead of making the change. The handler must make its changes only through the users.Manager.
+	// of [Owned], instead of making the change. The handler then has only the users and the topology of a broker.Broker.Copy.
 	ListsStops
 	// OwnDryRun leaves the dry run to the handler. The request has a parameter or a field dry_run.
 	OwnDryRun

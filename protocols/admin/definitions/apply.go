@@ -3,6 +3,7 @@ package definitions
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/rs/zerolog"
@@ -78,6 +79,7 @@ func (p *Plan) Refusal() error { return api.DescribeProblems(p.problems) }
 
 // Apply writes the planned objects in dependency order. After an error some may have been written.
 func (p *Plan) Apply(ctx context.Context, importer Importer) error {
+	p.trial, p.after = nil, p.b.Broker // frees the copy
 	w := newWriter(importer)
 	defer w.close()
 	w.total = p.size()
@@ -106,10 +108,9 @@ func (p *Plan) applyObjects(ctx context.Context, w *writer, declareRest func(con
 
 	// The file may have more queues than its own queue limit allows. So that limit is lifted here and set after the
 	// queues are declared.
-	lift := func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }
 	for vhost := range p.vhostLimits {
 		if p.replacesQueueLimit(vhost) {
-			w.commit(ctx, "vhost", vhost, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, lift) })
+			w.commit(ctx, "vhost", vhost, func() error { return liftQueueLimit(ctx, p.b.Topology, vhost) })
 		}
 	}
 
@@ -125,6 +126,10 @@ func (p *Plan) applyObjects(ctx context.Context, w *writer, declareRest func(con
 		err := retry(ctx, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, p.withLimits(limits)) })
 		w.err = cmp.Or(w.err, withObject("vhost", vhost, err))
 	}
+}
+
+func liftQueueLimit(ctx context.Context, s *topology.Service, vhost string) error {
+	return s.SetTenantQuotas(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) })
 }
 
 // importAccess writes each restriction before what it restricts: revocations before roles, and rules and topic
@@ -160,29 +165,38 @@ func (p *Plan) applyUserQuotas(ctx context.Context, w *writer) {
 	}
 }
 
-// applyPolicies sets and deletes the policies of each virtual host in one commit.
-func (p *Plan) applyPolicies(ctx context.Context, w *writer) {
-	byVHost := map[string][]kernel.Policy{}
+// policyCommit sets and deletes the policies of one virtual host.
+type policyCommit struct {
+	vhost    string
+	policies []kernel.Policy
+	dropped  []catalog.DropPolicy
+}
+
+func (c policyCommit) write(ctx context.Context, s *topology.Service) error {
+	return s.PutPolicies(ctx, c.vhost, c.policies, c.dropped...)
+}
+
+// policyCommits returns the changes of policies, sorted by virtual host.
+func (p *Plan) policyCommits() []policyCommit {
+	byVHost := map[string]policyCommit{}
 	for _, policy := range p.policies {
 		policy.Author = p.departureOf(policy.Author).Declarer(policy.Author, policy.Tenant)
-		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
+		byVHost[policy.Tenant] = policyCommit{policy.Tenant, append(byVHost[policy.Tenant].policies, policy), nil}
 	}
-	dropped := map[string][]catalog.DropPolicy{}
 	for _, op := range p.dropped {
-		dropped[op.Tenant] = append(dropped[op.Tenant], op)
+		byVHost[op.Tenant] = policyCommit{op.Tenant, byVHost[op.Tenant].policies, append(byVHost[op.Tenant].dropped, op)}
 	}
+	return slices.SortedFunc(maps.Values(byVHost), func(a, b policyCommit) int { return cmp.Compare(a.vhost, b.vhost) })
+}
 
-	for _, vhost := range tenantNames(p.b) {
-		if len(byVHost[vhost])+len(dropped[vhost]) == 0 {
-			continue
-		}
-
-		w.commit(ctx, "vhost", vhost, func() error { return p.b.Topology.PutPolicies(ctx, vhost, byVHost[vhost], dropped[vhost]...) })
-		for _, policy := range byVHost[vhost] {
+func (p *Plan) applyPolicies(ctx context.Context, w *writer) {
+	for _, c := range p.policyCommits() {
+		w.commit(ctx, "vhost", c.vhost, func() error { return c.write(ctx, p.b.Topology) })
+		for _, policy := range c.policies {
 			w.finish("policy.set", PolicyFields(&policy))
 		}
-		for _, op := range dropped[vhost] {
-			w.finish("policy.delete", fields{"tenant": vhost, "name": op.Name})
+		for _, op := range c.dropped {
+			w.finish("policy.delete", fields{"tenant": c.vhost, "name": op.Name})
 		}
 	}
 }
@@ -190,8 +204,7 @@ func (p *Plan) applyPolicies(ctx context.Context, w *writer) {
 // declare writes some of the plan's declarations, in dependency order.
 func (p *Plan) declare(ctx context.Context, w *writer, d *declarations) {
 	declareAll(ctx, w, d.topics, func(c *broker.Conn, t topology.TopicSpec) error {
-		_, err := c.CreateTopic(ctx, t)
-		return withObject("topic", t.Name, err)
+		return withObject("topic", t.Name, errorOf(c.CreateTopic(ctx, t)))
 	})
 
 	// A share group's name resolves differently once its queue exists, so queues go first.
@@ -200,15 +213,12 @@ func (p *Plan) declare(ctx context.Context, w *writer, d *declarations) {
 			return isShare(q.object.Name) != shares
 		})
 		declareAll(ctx, w, queues, func(c *broker.Conn, q topology.QueueSpec) error {
-			q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
-			_, err := c.DeclareQueue(ctx, q)
-			return withObject("queue", q.Name, err)
+			return withObject("queue", q.Name, p.declareQueue(ctx, c.Client, q))
 		})
 	}
 	declareAll(ctx, w, d.paused, pauseQueue)
 	declareAll(ctx, w, d.configs, func(c *broker.Conn, v configChange) error {
-		update := kernel.ConfigUpdate{Changes: v.config.changes(), Replace: p.exact}
-		return withObject(v.kind, v.name, c.AlterConfig(ctx, v.kind, v.name, update))
+		return withObject(v.kind, v.name, p.configure(ctx, c.Client, v))
 	})
 
 	declareAll(ctx, w, d.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
@@ -250,6 +260,15 @@ func (p *Plan) declare(ctx context.Context, w *writer, d *declarations) {
 		}
 		return withObject("shovel", spec.Name, err)
 	})
+}
+
+func (p *Plan) declareQueue(ctx context.Context, c *topology.Client, q topology.QueueSpec) error {
+	q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
+	return errorOf(c.DeclareQueue(ctx, q))
+}
+
+func (p *Plan) configure(ctx context.Context, c *topology.Client, v configChange) error {
+	return c.AlterConfig(ctx, v.kind, v.name, kernel.ConfigUpdate{Changes: v.config.changes(), Replace: p.exact})
 }
 
 func pauseQueue(c *broker.Conn, name string) error {

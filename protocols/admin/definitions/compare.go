@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 )
 
 // objectChange is a change together with the objects that it compares.
@@ -38,8 +38,6 @@ type Options struct {
 	KeepOmitted bool
 	// Stored lists the objects outside the catalog that rules can match.
 	Stored match.Stored
-	// Connect opens a connection that skips permission checks.
-	Connect func(vhost string) (*broker.Conn, error)
 }
 
 // Changes is a DefinitionsComparison that can be applied.
@@ -78,7 +76,7 @@ func Compare(ctx context.Context, b *Cluster, f *File, options Options) (*Change
 	c.sortChanges()
 	if !options.KeepOmitted {
 		c.plan = c.check(f)
-		c.preview(ctx, c.plan)
+		c.preview(ctx)
 		c.warnOfUnlistedTransfers()
 	}
 
@@ -191,8 +189,8 @@ func (c *Changes) sortChanges() {
 // check finds what would make Apply fail halfway: the changes that cannot be made in place, and invalid objects.
 // It returns the plan of the other creations and updates.
 func (c *Changes) check(f *File) *Plan {
-	w := newWriter(Importer{Connect: c.options.Connect})
-	defer w.close()
+	trial := preview.New(c.b.Broker, c.b.Shovels)
+	trial.Stored = c.options.Stored
 
 	final := draft{File: File{Globals: f.Globals, tenant: f.tenant}, fromRabbitMQ: f.isRabbitMQExport()}
 	for i := range c.list {
@@ -204,18 +202,16 @@ func (c *Changes) check(f *File) *Plan {
 			change.Impossible = c.obstacleToUpdate(change)
 		}
 
-		if l := c.logs[change.id]; l != nil && l.stored != nil {
-			if err := w.withConn(change.VHost, l.check); err != nil {
-				change.Impossible = cmp.Or(change.Impossible, err.Error())
-			}
-		}
+		c.tryLog(trial, change)
 		if change.Impossible == "" {
 			final.addChange(change)
 		}
 	}
 
-	plan := newPlan(c.b, &final, true)
-	plan.checkClientIDs()
+	plan := newPlan(c.b, trial, &final, true)
+	for i := range c.list { // again, as in Apply, because a declaration can extend a retention
+		c.tryLog(trial, &c.list[i])
+	}
 	for _, problem := range plan.problems {
 		c.file.report(true, problem)
 	}
@@ -223,6 +219,15 @@ func (c *Changes) check(f *File) *Plan {
 		c.file.report(false, warning)
 	}
 	return plan
+}
+
+// tryLog changes the settings of an existing log in the copy.
+func (c *Changes) tryLog(trial *preview.Preview, change *objectChange) {
+	if l := c.logs[change.id]; l != nil && l.stored != nil {
+		if err := trial.AsOperator(change.VHost, l.write); err != nil {
+			change.Impossible = cmp.Or(change.Impossible, err.Error())
+		}
+	}
 }
 
 // obstacleToCreation returns why an object cannot be created although the export lacks it, or "".

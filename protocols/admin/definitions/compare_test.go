@@ -85,10 +85,9 @@ func compareText(t testing.TB, b *Cluster, text string, prune ...string) *Change
 	brokertest.Must(t, err)
 
 	changes, err := Compare(t.Context(), b, f, Options{
-		Prune:   prune,
-		Stored:  nothingStored{},
-		Caller:  kernel.Identity{User: auth.DefaultUser},
-		Connect: connectTo(b),
+		Prune:  prune,
+		Stored: nothingStored{},
+		Caller: kernel.Identity{User: auth.DefaultUser},
 	})
 	brokertest.Must(t, err)
 	return changes
@@ -418,7 +417,6 @@ acls: [{user: app, vhost: /, rules: [{effect: deny, access: read, resource: queu
 			ctx, interrupt := context.WithCancel(t.Context())
 			left := commits
 			err = compareText(t, b, files[1], PruneKinds...).Apply(ctx, Importer{
-				Connect: connectTo(b),
 				Progress: func(int64, int64) {
 					if mayRead("payroll") || !mayRead("payments") {
 						t.Errorf("after %d commits: got reading payroll %t and payments %t, want false and true",
@@ -533,5 +531,30 @@ func TestPlanBeyondTheLimitOfReportsStillHasEveryRisk(t *testing.T) {
 		if change.Risk == "" {
 			t.Fatalf("%s: got no risk, want one", change.Object())
 		}
+	}
+}
+
+// Each file has passed all checks of a plan, and failed halfway through its import.
+func TestPlanHasTheRefusalsOfTheRealChanges(t *testing.T) {
+	b := openCluster(t)
+	applyText(t, b, `
+topics: [{vhost: /, name: wide, partitions: 2, config: {placement: spread}}]
+queues: [{vhost: /, name: wide}]`)
+
+	for text, want := range map[string]string{
+		`policies: [{vhost: /, name: p, pattern: wide, definition: {max-length: 5}}]`: "max-length",
+		`queues: [{vhost: /, name: $share/g/wide, arguments: {x-max-length: 5}}]`:     "max-length",
+		`queues: [{vhost: /, name: $share/g/wide, durable: false}]`:                   "must be durable",
+		`queues: [{vhost: /, name: pinned, arguments: {x-data-group: 99}}]`:           "not the ID of a data group",
+	} {
+		f, err := parseFile([]byte(text))
+		brokertest.Must(t, err)
+
+		plan := NewPlan(b, f)
+
+		if problems := plan.Report().Problems; len(problems) != 1 || !strings.Contains(problems[0].Reason, want) {
+			t.Errorf("problems of %s: got %v, want one with %q", text, problems, want)
+		}
+		brokertest.Must(t, plan.Apply(t.Context(), Importer{Connect: connectTo(b)}))
 	}
 }

@@ -100,7 +100,7 @@ func (c *Changes) writeLogs(ctx context.Context, w *writer, onlyEarly bool) {
 		}
 	}
 	declareAll(ctx, w, list, func(conn *broker.Conn, l *logChange) error {
-		return withObject("topic", l.next.Name, l.write(conn))
+		return withObject("topic", l.next.Name, l.write(conn.Client))
 	})
 }
 

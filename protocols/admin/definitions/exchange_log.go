@@ -2,8 +2,6 @@ package definitions
 
 import (
 	"cmp"
-	"fmt"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -14,7 +12,7 @@ import (
 func (p *Plan) addExchangeLog(d *api.ExchangeLogDefinition) error {
 	exchange := ExchangeName(d.Exchange)
 	name := cmp.Or(d.Topic, topology.DefaultLogTopic(exchange))
-	if err := cmp.Or(p.needVHost(d.VHost), topology.CheckExchangeLog(exchange, name)); err != nil {
+	if err := p.needVHost(d.VHost); err != nil {
 		return err
 	}
 
@@ -26,33 +24,14 @@ func (p *Plan) addExchangeLog(d *api.ExchangeLogDefinition) error {
 	if err != nil {
 		return err
 	}
-	if _, ok := p.routingType(d.VHost, exchange); !ok {
-		return fmt.Errorf("no exchange '%s' in vhost '%s'", exchange, d.VHost)
-	}
-	if p.isOnlyQueue(d.VHost, name) {
-		return fmt.Errorf("'%s' is a queue; an exchange log needs a topic of its own", name)
-	}
-	if err := p.addDestination(d.VHost, name); err != nil {
-		return err
-	}
 
 	spec := topology.ExchangeLogSpec{
 		Exchange: exchange,
 		Owner:    owner,
 		Topic:    topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek},
 	}
-	p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
-	return nil
-}
-
-// isOnlyQueue reports whether a name will be that of a queue which was not created as a topic.
-func (p *Plan) isOnlyQueue(vhost, name string) bool {
-	planned := p.queueNames[objectKey{vhost, name}]
-	state := p.b.View.State()
-	if t, ok := state.Topic(vhost, kernel.Plain, name); ok {
-		return !t.Log && (planned || topology.IsQueue(state, t))
+	if err = p.try(d.VHost, func(c *topology.Client) error { return errorOf(c.PutExchangeLog(spec)) }); err == nil {
+		p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
 	}
-	return planned && !slices.ContainsFunc(p.topics, func(t inVHost[topology.TopicSpec]) bool {
-		return t.vhost == vhost && t.object.Name == name
-	})
+	return err
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 var errLastAdministrator = errors.New("it would remove the last administrator; give a user with a password `tags: [administrator]`")
@@ -17,9 +16,7 @@ func (p *Plan) keepAdministrator() {
 	if len(p.users)+len(p.roles) == 0 {
 		return
 	}
-	draft := match.NewDraft(p.b.View)
-	draft.PutAccess(nil, p.roles, p.users, nil)
-	administrator, err := p.b.User(draft.LostAdministrator())
+	administrator, err := p.b.User(users.LostAdministrator(p.b.View.State(), p.after.View.State()))
 	if err != nil {
 		return
 	}

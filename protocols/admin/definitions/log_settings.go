@@ -10,11 +10,10 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 )
 
 // The settings of a log belong to its entry in topics. Without such an entry they belong to the queue of its name.
@@ -168,28 +167,15 @@ func (c *Changes) compareTopic(l *logChange, v *Topic) ([]api.DefinitionsDiffere
 	return append(list, differences(new(describeTopic(l.stored)), new(describeTopic(&l.next)), "config")...), nil
 }
 
-// check returns the error with which write would fail.
-func (l *logChange) check(conn *broker.Conn) error {
-	// A queue that the same change makes a topic would fail the dry run.
-	count := l.next.Partitions
-	growsAsTopic := l.next.Log && !l.stored.Log && count > l.stored.Partitions && count <= topology.MaxPartitions
-	if count != l.stored.Partitions && !growsAsTopic {
-		if err := conn.AddPartitions(l.next.Name, count, true); err != nil {
-			return err
-		}
-	}
-	return conn.ReplaceSettings(&l.next, true)
-}
-
 // write makes the change. It is idempotent.
-func (l *logChange) write(conn *broker.Conn) error {
+func (l *logChange) write(conn *topology.Client) error {
 	next := l.next
 	t, ok := conn.Topic(next.Name)
 	if ok && l.stored == nil {
 		next.Config = t.Config // it may have got the default placement
 	}
 
-	if err := conn.ReplaceSettings(&next, false); err != nil || !ok || t.Partitions >= next.Partitions {
+	if err := conn.ReplaceSettings(&next); err != nil || !ok || l.stored == nil || t.Partitions == next.Partitions {
 		return err
 	}
 	return conn.AddPartitions(next.Name, next.Partitions, false)
@@ -197,7 +183,7 @@ func (l *logChange) write(conn *broker.Conn) error {
 
 // omittedLines returns the lines to add to an object of the kind k, for the omitted settings whose defaults would
 // discard messages.
-func (l *logChange) omittedLines(k *kind, planned *match.Planned) (lines []string) {
+func (l *logChange) omittedLines(k *kind, planned *preview.Preview) (lines []string) {
 	omitted, name := planned.ShortenedSettings(l.stored, &l.next), "topic_config"
 	maps.DeleteFunc(omitted, func(setting, _ string) bool { return l.given.Has(setting) })
 	if k == topicKind {

@@ -85,8 +85,9 @@ func (p *Plan) parseOwnership(kind, vhost, name string, o *Ownership) (kernel.Ow
 
 // hasUser reports whether a local user will exist.
 func (p *Plan) hasUser(name string) bool {
-	_, err := p.b.User(name)
-	return err == nil || p.userNames[name]
+	_, exists := p.b.View.State().User(name)
+	_, isPlanned := p.after.View.State().User(name)
+	return exists || isPlanned
 }
 
 // departureOf returns an access.Departure that turns owner into an orphan if its user will not exist, and otherwise

@@ -9,20 +9,26 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 )
 
-// preview computes the catalog that the changes would leave, and adds what the single commands would say about it.
-// plan holds the valid creations and updates.
-func (c *Changes) preview(ctx context.Context, plan *Plan) {
+// preview completes the changes in the plan's copy of the catalog, and adds what the single commands would say about it.
+func (c *Changes) preview(ctx context.Context) {
 	if len(c.list) == 0 {
 		return
 	}
 
-	draft := c.draft(plan)
-	planned := draft.Planned(c.b.Topology, c.b.Authenticators(), c.options.Stored)
+	planned := c.plan.trial
+	c.planAccess(planned.After.Directory())
+	for _, commit := range c.access {
+		if err := planned.After.ChangeAccess(onCopy, &commit.AccessChange); err != nil {
+			c.file.report(true, api.ImportProblem{Kind: "plan", Name: "access", Reason: err.Error()})
+		}
+	}
+
 	for i := range c.list {
 		change := &c.list[i]
 		if lines := c.omittedLines(change, planned); len(lines) > 0 && change.Impossible == "" {
@@ -34,18 +40,17 @@ func (c *Changes) preview(ctx context.Context, plan *Plan) {
 		}
 	}
 
-	c.countLosses(ctx, draft)
+	c.countLosses(ctx, planned)
 	c.addReports(ctx, planned)
 	c.warnOfRemovedRules()
-	c.planAccess(planned.Directory())
-	c.replacement = newReplacement(c, planned.Directory())
-	if name := draft.LostAdministrator(); name != "" {
+	c.replacement = newReplacement(c)
+	if name := users.LostAdministrator(c.b.View.State(), planned.After.View.State()); name != "" {
 		c.protectAdministrator(name)
 	}
 	for _, l := range c.logs {
-		l.isEarly = l.stored != nil && !match.Shortens(planned.Retention(&l.next), c.b.View.Retention(&l.next))
+		l.isEarly = l.stored != nil && !preview.Shortens(planned.After.View.Retention(&l.next), c.b.View.Retention(&l.next))
 	}
-	c.findStops(plan, planned)
+	c.findStops(planned)
 }
 
 // The reports of a plan are limited by their cost in examined objects, so that a slow node shows what a fast one does.
@@ -62,7 +67,7 @@ const (
 var searchingKinds = []*kind{policyKind, operatorPolicyKind, roleKind, mqttRulesKind, aclsKind, revocationKind}
 
 // addReports adds the matches and warnings of the creations and updates.
-func (c *Changes) addReports(ctx context.Context, planned *match.Planned) {
+func (c *Changes) addReports(ctx context.Context, planned *preview.Preview) {
 	ctx, endSearches := context.WithTimeout(ctx, maxReportsTime)
 	defer endSearches()
 
@@ -96,7 +101,7 @@ func (c *Changes) addReports(ctx context.Context, planned *match.Planned) {
 }
 
 // countLosses finds the stored messages that the changes would discard. Only a change with a risk can discard any.
-func (c *Changes) countLosses(ctx context.Context, draft *match.Draft) {
+func (c *Changes) countLosses(ctx context.Context, planned *preview.Preview) {
 	tenants := map[string]bool{}
 	for i := range c.list {
 		if change := &c.list[i]; change.Risk != "" && change.VHost != "" {
@@ -109,79 +114,35 @@ func (c *Changes) countLosses(ctx context.Context, draft *match.Draft) {
 
 	ctx, cancel := context.WithTimeout(ctx, maxReportsTime)
 	defer cancel()
-	for _, loss := range draft.Losses(ctx, c.b.Status, slices.Collect(maps.Keys(tenants))...) {
+	for _, loss := range planned.Losses(ctx, slices.Collect(maps.Keys(tenants))...) {
 		c.Losses = append(c.Losses, loss.Text)
 	}
 }
 
-// draft returns the catalog after the changes.
-func (c *Changes) draft(p *Plan) *match.Draft {
-	d := match.NewDraft(c.b.View)
-	d.PutAccess(p.vhosts, p.roles, p.users, p.revoked)
-	d.PutRights(p.permissions, p.topicPermissions, p.mqttPermissions, p.acls)
-	d.PutPolicies(p.policies, p.dropped)
-	for _, x := range p.exchanges {
-		x.object.Tenant = x.vhost
-		d.Add(catalog.PutExchange{Exchange: x.object})
-	}
-	for key := range p.destinations {
-		d.PutTopic(key.vhost, key.name)
-	}
-	for _, q := range p.queues {
-		d.PutQueue(q.vhost, &q.object)
-	}
-	for _, l := range c.logs {
-		if l.stored != nil {
-			d.Add(catalog.PutTopic{Topic: l.next})
-		}
-	}
-
-	for _, change := range c.list {
-		switch o := change.have; {
-		case change.Action != api.ActionDelete:
-		case o.kind == userKind:
-			d.Add(catalog.DropUser{Name: o.name})
-		case o.kind == roleKind:
-			d.Add(catalog.DropRole{Name: o.name})
-		case o.kind == permissionKind:
-			d.Add(catalog.DropPermission{Tenant: o.vhost, User: o.user})
-		case o.kind == topicPermissionKind:
-			d.Add(catalog.DropTopicPermission{Tenant: o.vhost, User: o.user, Exchange: o.text("exchange")})
-		case o.kind == mqttRulesKind:
-			d.EditRules(o.vhost, o.user, func(set *kernel.RuleSet) { set.MQTT = nil })
-		case o.kind == aclsKind:
-			d.EditRules(o.vhost, o.user, func(set *kernel.RuleSet) { set.ACLs = kernel.ACLs{} })
-		}
-	}
-	return d
-}
-
-// Losses describes the stored messages that an import would discard; see match.Draft.Losses. An import changes existing
-// objects only through policies, and by declaring a queue that is already in use.
-func (p *Plan) Losses(ctx context.Context) []match.Loss {
-	d := match.NewDraft(p.b.View)
-	d.PutPolicies(p.policies, nil)
-
-	var tenants []string
-	for i := range p.policies {
-		tenants = append(tenants, p.policies[i].Tenant)
+// Losses describes the stored messages that an import would discard; see preview.Preview.Losses. An import changes
+// existing objects only through policies, and by declaring a queue that is already in use.
+func (p *Plan) Losses(ctx context.Context) []preview.Loss {
+	trial := preview.New(p.b.Broker, p.b.Shovels)
+	tenants := map[string]bool{}
+	for _, commit := range p.policyCommits() {
+		tenants[commit.vhost] = true
+		_ = commit.write(onCopy, trial.After.Topology) // it fails for a new tenant, which has no messages
 	}
 	for _, q := range p.queues {
 		if _, isInUse := p.b.Status.Queue(q.vhost, q.object.Name); isInUse {
-			d.PutQueue(q.vhost, &q.object)
-			tenants = append(tenants, q.vhost)
+			tenants[q.vhost] = true
+			// A refused declaration discards nothing.
+			_ = trial.AsOperator(q.vhost, func(c *topology.Client) error { return p.declareQueue(onCopy, c, q.object) })
 		}
 	}
-
-	slices.Sort(tenants)
-	return d.Losses(ctx, p.b.Status, slices.Compact(tenants)...)
+	return trial.Losses(ctx, slices.Collect(maps.Keys(tenants))...)
 }
 
 // examine returns the matches and warnings of an object that is created or updated.
-func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned) (report api.MatchReport) {
+func (c *Changes) examine(ctx context.Context, o *object, planned *preview.Preview) (report api.MatchReport) {
 	switch v := o.value.(type) {
 	case *policyEntry:
-		return planned.Policy(ctx, v.VHost, bool(v.Operator), v.Name)
+		return match.Policy(ctx, planned.Now.View, planned.After.View, v.VHost, bool(v.Operator), v.Name)
 	case *MQTTPermission, *UserACLs:
 		return planned.UserRules(ctx, o.vhost, o.user, o.kind == mqttRulesKind)
 	case *api.RoleDefinition:
@@ -203,7 +164,7 @@ func (c *Changes) examine(ctx context.Context, o *object, planned *match.Planned
 }
 
 // omittedLines returns the lines that an object lacks, and without which its change would discard messages.
-func (c *Changes) omittedLines(change *objectChange, planned *match.Planned) (lines []string) {
+func (c *Changes) omittedLines(change *objectChange, planned *preview.Preview) (lines []string) {
 	if l := c.logs[change.id]; l != nil && l.stored != nil {
 		return l.omittedLines(change.id.kind, planned)
 	}
@@ -233,7 +194,7 @@ func (c *Changes) protectAdministrator(name string) {
 }
 
 // findStops lists the objects that will lack a right: those that stay as they are, and the planned ones.
-func (c *Changes) findStops(p *Plan, planned *match.Planned) {
+func (c *Changes) findStops(planned *preview.Preview) {
 	changed := map[api.ImportProblem]bool{}
 	for _, change := range c.list {
 		key := api.ImportProblem{Kind: change.Kind, VHost: change.VHost, Name: change.Name}
@@ -242,36 +203,40 @@ func (c *Changes) findStops(p *Plan, planned *match.Planned) {
 		}
 		changed[key] = change.id.kind != queueKind
 	}
-	add := func(kind, vhost, name string, refusal error) {
+	add := func(kind, vhost, name, effect, reason string) {
+		c.Stops = appendBounded(c.Stops, api.ImportProblem{Kind: kind, VHost: vhost, Name: name, Reason: effect + ": " + reason})
+	}
+
+	for _, stop := range planned.Stops() {
+		kind := strings.ReplaceAll(stop.Kind, "_", " ")
+		switch isChanged := changed[api.ImportProblem{Kind: kind, VHost: stop.Tenant, Name: stop.Name}]; {
+		case !isChanged && stop.IsNew:
+			add(kind, stop.Tenant, stop.Name, stop.Effect, stop.Reason)
+		case isChanged && stop.Effect == topology.StopsWholly && (kind == routeKind.name || kind == exchangeLogKind.name):
+			add(kind, stop.Tenant, stop.Name, willNotWork, stop.Reason)
+		}
+	}
+
+	// The copy lacks the planned bindings and shovels.
+	dir := planned.After.Directory()
+	for _, b := range c.plan.bindings {
+		author := b.object.author
+		if _, exists := dir.User(author.Owner.User()); !exists {
+			continue
+		}
+		if d := dir.Author(author.Owner, b.vhost).PartOfBinding(b.object.Binding, author.ByRule); !d.Allowed {
+			add(bindingKind.name, b.vhost, topology.BindingName(&b.object.Binding), willNotWork, "it needs "+d.Explain())
+		}
+	}
+	for _, s := range c.plan.shovels {
+		warning, refusal := planned.After.Shovels.Preview(s.object)
 		if refusal != nil {
-			stop := api.ImportProblem{Kind: kind, VHost: vhost, Name: name, Reason: "will not work: " + refusal.Error()}
-			c.Stops = appendBounded(c.Stops, stop)
+			add(shovelKind.name, s.vhost, s.object.Name, willNotWork, refusal.Error())
 		}
-	}
-
-	after := planned.Directory()
-	for _, stop := range append(c.b.Topology.Stops(after), c.b.Shovels.Stops(after)...) {
-		if key := (api.ImportProblem{Kind: strings.ReplaceAll(stop.Kind, "_", " "), VHost: stop.Tenant, Name: stop.Name}); !changed[key] {
-			key.Reason = stop.Effect
-			c.Stops = appendBounded(c.Stops, key)
-		}
-	}
-
-	for _, b := range p.bindings {
-		binding := &b.object.Binding
-		add(bindingKind.name, b.vhost, topology.BindingName(binding), planned.CheckBinding(b.vhost, binding, b.object.author))
-	}
-	for _, l := range p.exchangeLogs {
-		add(exchangeLogKind.name, l.vhost, l.object.Exchange, planned.CheckExchangeLog(l.vhost, &l.object))
-	}
-	for _, r := range p.routes {
-		add(routeKind.name, r.vhost, r.object.Name, planned.CheckRoute(&r.object))
-	}
-	for _, s := range p.shovels {
-		warning, refusal := c.b.Shovels.Preview(after, s.object)
-		add(shovelKind.name, s.vhost, s.object.Name, refusal)
 		if warning != "" {
 			c.file.report(false, objectID{shovelKind, s.vhost, s.object.Name}.problem(warning))
 		}
 	}
 }
+
+const willNotWork = "will not work"

@@ -39,10 +39,10 @@ func (p *Plan) addQuotas(d *Quotas) error {
 	if err := scope.Check(kernel.Quotas(d.Limits)); err != nil {
 		return err
 	}
-	if _, planned := p.defaultTypes[d.VHost]; d.VHost != "" && !planned && !p.b.Topology.HasTenant(d.VHost) {
+	if d.VHost != "" && !p.after.Topology.HasTenant(d.VHost) {
 		return topology.NoTenant(d.VHost)
 	}
-	if _, exists := p.b.View.State().User(d.User); scope.NeedsUser() && !exists && !p.userNames[d.User] {
+	if scope.NeedsUser() && !p.hasUser(d.User) {
 		return kernel.Errorf(kernel.CodeNotFound, "user", d.User, "the user does not exist")
 	}
 	if scope == (quota.Scope{Tenant: d.VHost}) {

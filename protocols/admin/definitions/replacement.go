@@ -36,14 +36,14 @@ type replacement struct {
 	replaced     map[objectID]bool // their kinds and tenants, with the source of a binding as the name
 }
 
-func newReplacement(c *Changes, after *access.Directory) *replacement {
+func newReplacement(c *Changes) *replacement {
 	r := &replacement{
 		Changes:      c,
 		changedUsers: map[string]bool{},
 		changedRoles: map[string]bool{},
 		droppedUsers: map[string]bool{},
 		before:       c.b.View.Directory(),
-		after:        after,
+		after:        c.plan.after.Directory(),
 		predecessors: map[*object]bool{},
 		replaced:     map[objectID]bool{},
 	}
@@ -144,7 +144,7 @@ func (r *replacement) declare(ctx context.Context, w *writer, d *declarations) {
 		return r.follows(b.object.author.Owner) && !r.replaced[objectID{bindingKind, b.vhost, b.object.Exchange}]
 	})
 	late.shovels = extract(&d.shovels, func(s inVHost[shovel.Spec]) bool {
-		_, refusal := r.b.Shovels.Preview(r.before, s.object)
+		_, refusal := r.b.Shovels.Preview(s.object)
 		startsEarly := r.mayReplace(s.object) && s.object.Source.Remote() && refusal == nil // only then does its source collect
 		return r.follows(s.object.Owner) && !startsEarly
 	})
@@ -177,7 +177,7 @@ func (r *replacement) mayReplace(s shovel.Spec) bool {
 // prepare creates the queues and topics without which the late shovels and exchange logs would miss messages.
 func (r *replacement) prepare(ctx context.Context, w *writer, late *declarations) {
 	for _, s := range late.shovels {
-		if _, refusal := r.b.Shovels.Preview(r.after, s.object); refusal == nil && r.mayReplace(s.object) {
+		if _, refusal := r.plan.trial.After.Shovels.Preview(s.object); refusal == nil && r.mayReplace(s.object) {
 			w.commit(ctx, "shovel", s.object.Name, func() error { return r.b.Shovels.Reserve(ctx, s.object) })
 		}
 	}
@@ -189,8 +189,7 @@ func (r *replacement) prepare(ctx context.Context, w *writer, late *declarations
 
 		w.total++
 		declareAll(ctx, w, late.exchangeLogs[i:i+1], func(c *broker.Conn, l topology.ExchangeLogSpec) error {
-			_, err := c.CreateTopic(ctx, l.Topic)
-			return withObject("topic", l.Topic.Name, err)
+			return withObject("topic", l.Topic.Name, errorOf(c.CreateTopic(ctx, l.Topic)))
 		})
 	}
 }

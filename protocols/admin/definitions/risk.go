@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 )
 
 // DiscardingKeys are the policy keys with which a queue or topic discards messages.
@@ -44,7 +44,7 @@ var deletionRisks = map[*kind]string{
 
 // riskOf returns why a change needs a confirmation, or "". Whether a pattern allows less than another cannot be
 // decided in general, so a change has a risk when in doubt.
-func (c *Changes) riskOf(change *objectChange, planned *match.Planned) string {
+func (c *Changes) riskOf(change *objectChange, planned *preview.Preview) string {
 	if l := c.logs[change.id]; l != nil && l.stored != nil {
 		if risk := l.risk(planned); risk != "" {
 			return risk
@@ -69,7 +69,7 @@ func (c *Changes) riskOf(change *objectChange, planned *match.Planned) string {
 	return strings.Join(risks, "; ")
 }
 
-func (c *Changes) riskOfCreation(o *object, planned *match.Planned) string {
+func (c *Changes) riskOfCreation(o *object, planned *preview.Preview) string {
 	if o.kind == shovelKind && o.user == "" {
 		return "it has no user, so it belongs to the operator, and no denial limits it"
 	}
@@ -108,7 +108,7 @@ func hasDenial(rules any) bool {
 	return slices.Contains(slices.Collect(maps.Values(elements(rules))), true)
 }
 
-func riskOfPolicy(change *objectChange, reach match.Reach) string {
+func riskOfPolicy(change *objectChange, reach preview.Reach) string {
 	switch {
 	case len(reach.Tightened) > 0:
 		return "it can discard messages of " + ListNames(reach.Tightened)
@@ -171,15 +171,15 @@ func riskOfDifference(k *kind, d api.DefinitionsDifference) string {
 	return "messages can then take another way, or none"
 }
 
-func (l *logChange) risk(planned *match.Planned) string {
+func (l *logChange) risk(planned *preview.Preview) string {
 	for _, name := range discardingSettings {
 		if l.stored.Config.Get(name) != l.next.Config.Get(name) {
 			return "the setting " + name + " can discard messages"
 		}
 	}
 
-	switch {
-	case match.Shortens(l.stored.Retention, l.next.Retention), match.Shortens(planned.Retention(l.stored), planned.Retention(&l.next)):
+	switch view := planned.After.View; {
+	case preview.Shortens(l.stored.Retention, l.next.Retention), preview.Shortens(view.Retention(l.stored), view.Retention(&l.next)):
 		return "the shorter retention can discard messages"
 	case l.stored.Config[kernel.MaxMessageBytes] != l.next.Config[kernel.MaxMessageBytes]:
 		return "it changes what clients may publish"

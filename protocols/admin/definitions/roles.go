@@ -1,8 +1,6 @@
 package definitions
 
 import (
-	"fmt"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
@@ -63,9 +61,10 @@ func (p *Plan) addRoles(f *File) {
 		p.check("role", "", r.Name, err)
 		if err == nil {
 			p.roles = append(p.roles, r)
-			p.roleNames[r.Name] = true
 		}
 	}
+	p.check("roles", "", "", p.after.PutRoles(onCopy, p.roles))
+
 	for _, r := range f.Revoked {
 		err := users.CheckExternalUser(r.Name)
 		p.check("revoked identity", "", r.Name, err)
@@ -73,17 +72,4 @@ func (p *Plan) addRoles(f *File) {
 			p.revoked = append(p.revoked, r.Name)
 		}
 	}
-}
-
-// needRoles checks that the roles of a user, which may be nil, will exist.
-func (p *Plan) needRoles(names *[]string) error {
-	if names == nil {
-		return nil
-	}
-	for _, name := range *names {
-		if _, err := p.b.Role(name); err != nil && !p.roleNames[name] {
-			return fmt.Errorf("no role '%s'", name)
-		}
-	}
-	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 )
 
 // skippedForLoss begins the reason of the warning about an entry that skipLosses leaves out.
@@ -32,7 +32,7 @@ func (s *selection) skipLosses(ctx context.Context, p *Plan) {
 }
 
 // anyPolicy blames all policies of its tenant for a loss.
-func anyPolicy(loss *match.Loss) func(objectID) string {
+func anyPolicy(loss *preview.Loss) func(objectID) string {
 	return func(id objectID) string {
 		if id.kind == queueKind || id.vhost != loss.Tenant {
 			return ""

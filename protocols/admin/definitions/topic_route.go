@@ -2,7 +2,6 @@ package definitions
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -56,38 +55,33 @@ func ParseRoute(r *api.RouteDefinition) kernel.TopicRoute {
 // addRoute plans a route of a definitions file.
 func (p *Plan) addRoute(route *api.RouteDefinition) error {
 	r := ParseRoute(route)
-	var stored kernel.TopicRoute
-	count, exists := 0, false
-	if t, ok := p.b.View.Tenant(r.Tenant); ok {
-		count = t.Routes().Len()
-		if old, ok := t.Routes().Get(r.Name); ok {
-			stored, exists = *old.Route, true
-		}
+	if err := p.needVHost(r.Tenant); err != nil {
+		return err
 	}
 
-	owner, err := p.transferOwner(r.Tenant, Ownership{User: route.User, Orphaned: route.Orphaned, Kept: route.Kept}, stored.Owner)
+	var stored kernel.Owner
+	t, _ := p.after.View.Tenant(r.Tenant)
+	if old, ok := t.Routes().Get(r.Name); ok {
+		stored = old.Route.Owner
+	}
+	owner, err := p.transferOwner(r.Tenant, Ownership{User: route.User, Orphaned: route.Orphaned, Kept: route.Kept}, stored)
 	r.Owner = owner
 	if err := cmp.Or(err, topology.CheckRoute(&r)); err != nil {
 		return err
 	}
 
+	// An operator could create a route that waits for its destinations.
 	for _, name := range []string{r.Topic, r.DeadLetter} {
-		if name != "" && !p.hasDestination(r.Tenant, name) {
+		if name != "" && !hasDestination(p.after, r.Tenant, name) {
 			return fmt.Errorf("no topic or queue '%s' in vhost '%s'", name, r.Tenant)
 		}
 	}
-
-	if _, ok := p.routingType(r.Tenant, r.Exchange); r.Exchange != kernel.ExchangeDefault && !ok {
-		return fmt.Errorf("no exchange '%s' in vhost '%s'", r.Exchange, r.Tenant)
-	}
-	if exists && stored.Topic != r.Topic {
-		return errors.New("a route of that name reads another topic")
+	if _, ok := p.routingType(r.Tenant, r.Exchange); !ok {
+		return topology.NoExchange(r.Tenant, r.Exchange)
 	}
 
-	limit := p.b.Topology.Limits().Routes
-	if !exists && !p.routeCounts.admit(objectKey{r.Tenant, r.Name}, func() int { return count }, limit) {
-		return fmt.Errorf("too many routes in the tenant (limit %d, topics.max_routes)", limit)
+	if err = p.try(r.Tenant, func(c *topology.Client) error { return errorOf(c.PutRoute(r, false)) }); err == nil {
+		p.routes = append(p.routes, inVHost[kernel.TopicRoute]{r.Tenant, r})
 	}
-	p.routes = append(p.routes, inVHost[kernel.TopicRoute]{r.Tenant, r})
-	return nil
+	return err
 }

@@ -1,6 +1,7 @@
 package match
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -125,7 +126,7 @@ func (c *ruleChange) warnIfAllowed(rule string, without []access.Decision) bool 
 
 // directoryWithout returns the permissions without one rule of the query. If the view has the rule, remove removes it.
 func (c *ruleChange) directoryWithout(remove func(*kernel.RuleSet)) *access.Directory {
-	if c.isInView {
+	if c.IsInView {
 		return c.directoryAfter(remove)
 	}
 	return c.view.Directory()
@@ -133,10 +134,15 @@ func (c *ruleChange) directoryWithout(remove func(*kernel.RuleSet)) *access.Dire
 
 // directoryAfter returns the permissions after an edit of a shallow copy of the rules of the query's user or role.
 func (c *ruleChange) directoryAfter(edit func(*kernel.RuleSet)) *access.Directory {
-	d := NewDraft(c.view)
+	after := func(op catalog.Op) *access.Directory {
+		state, _, _ := c.state.Apply([]catalog.Op{op}) // a refusal leaves the state as it is
+		return c.view.Directory().Next(state)
+	}
 	if c.Role == "" {
-		d.EditRules(c.Rules.Tenant, c.Rules.User, edit)
-		return c.view.Directory().Next(d.state)
+		stored, _ := c.state.RuleSet(c.Rules.Tenant, c.Rules.User)
+		set := *cmp.Or(stored, &kernel.RuleSet{Tenant: c.Rules.Tenant, User: c.Rules.User})
+		edit(&set)
+		return after(catalog.PutRuleSet{Set: set})
 	}
 
 	role := kernel.Role{Name: c.Role}
@@ -152,8 +158,7 @@ func (c *ruleChange) directoryAfter(edit func(*kernel.RuleSet)) *access.Director
 	set := kernel.RuleSet{MQTT: role.Rules[i].MQTT, ACLs: role.Rules[i].ACLs}
 	edit(&set)
 	role.Rules[i].MQTT, role.Rules[i].ACLs = set.MQTT, set.ACLs
-	d.Add(catalog.PutRole{Role: role})
-	return c.view.Directory().Next(d.state)
+	return after(catalog.PutRole{Role: role})
 }
 
 // decideACL decides the requests that an allow rule is meant for.

@@ -3,11 +3,9 @@ package match
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -24,32 +22,16 @@ type policyChange struct {
 	acting        map[string]bool // the keys with an effect on some object that the policy applies to
 }
 
-// Policy returns what would change if a policy or an operator policy were set. Errors: CodeNotFound (tenant), and
-// those of policy.Check.
-func Policy(ctx context.Context, view *metacache.View, p kernel.Policy) (api.MatchReport, error) {
-	p.Definition = slices.Clone(p.Definition)
-	policy.Sort(p.Definition)
-	if err := policy.Check(&p); err != nil {
-		return api.MatchReport{}, err
-	}
-
-	tenant, ok := view.Tenant(p.Tenant)
+// Policy returns what a policy or an operator policy of the view after changes since now. A missing one has an empty report.
+func Policy(ctx context.Context, now, after *metacache.View, vhost string, operator bool, name string) api.MatchReport {
+	p, ok := after.State().Policy(vhost, operator, name)
 	if !ok {
-		return api.MatchReport{}, topology.NoTenant(p.Tenant)
+		return api.MatchReport{}
 	}
-	return comparePolicy(ctx, view, view.State(), tenant, p), nil
-}
 
-// comparePolicy compares the policies of now with those that a tenant in state has once p is set there.
-func comparePolicy(
-	ctx context.Context,
-	now *metacache.View,
-	state *catalog.State,
-	tenant *metacache.Tenant,
-	p kernel.Policy,
-) api.MatchReport {
-	versions := []*kernel.Policy{&p}
-	if old, ok := now.State().Policy(p.Tenant, p.Operator, p.Name); ok {
+	tenant, _ := after.Tenant(vhost) // the policy has one
+	versions := []*kernel.Policy{p}
+	if old, ok := now.State().Policy(vhost, operator, name); ok {
 		versions = append(versions, old)
 	}
 	before := policy.New(nil)
@@ -59,16 +41,16 @@ func comparePolicy(
 
 	c := &policyChange{
 		builder:  newBuilder(ctx),
-		policy:   &p,
+		policy:   p,
 		before:   before,
-		after:    tenant.Policies().With(&p),
+		after:    tenant.Policies(),
 		alone:    policy.New(versions[:1]),
 		versions: policy.New(versions),
 		acting:   map[string]bool{},
 	}
 
 	tenant.Table().Exchanges(c.examineExchange)
-	c.examineTopics(state)
+	c.examineTopics(after.State())
 	c.addWarnings()
 	return c.report(c.describe)
 }
@@ -78,12 +60,16 @@ func (c *policyChange) examineExchange(x kernel.Exchange) {
 		return
 	}
 
-	// A policy for queues and exchanges usually has only keys for queues.
 	before, after := c.before.Exchange(x.Name), c.after.Exchange(x.Name)
-	if hasAlternate(c.policy) || (hasAlternate(before) && before != after) || c.policy.ApplyTo == kernel.PolicyExchanges {
+	if ActsOnExchanges(c.policy) || (hasAlternate(before) && before != after) {
 		c.compare("exchange", x.Name, before, after, c.alone.Exchange(x.Name) != nil)
 		c.acting[policy.AlternateExchange] = c.acting[policy.AlternateExchange] || after == c.policy
 	}
+}
+
+// ActsOnExchanges reports whether a policy is meant for exchanges. One for all objects usually has only keys for queues.
+func ActsOnExchanges(p *kernel.Policy) bool {
+	return hasAlternate(p) || p.ApplyTo == kernel.PolicyExchanges
 }
 
 func hasAlternate(p *kernel.Policy) bool {

@@ -24,8 +24,7 @@ type RuleQuery struct {
 	Authenticators Authenticators
 	Stored         Stored
 	Topology       *topology.Service
-
-	isInView bool // the view already has the rules
+	IsInView       bool // the view already has the rules
 }
 
 // Stored lists the objects that are not in the catalog. An error makes a report partial.

@@ -44,7 +44,6 @@ func withChanges(c *request.HTTPCaller, req *api.DiffRequest, keepOmitted bool, 
 		Configured:  c.Config.Configured,
 		KeepOmitted: keepOmitted,
 		Stored:      StoredObjects{Caller: c.Caller},
-		Connect:     c.ConnectAsOperator,
 	}
 	if req.Prune != "" {
 		options.Prune = strings.Split(req.Prune, ",")

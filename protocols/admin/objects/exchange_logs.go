@@ -69,41 +69,24 @@ func putExchangeLog(c *request.Caller, req *api.PutExchangeLogRequest) (api.PutR
 		spec.Partitions = req.Body.Partitions.Int32()
 	}
 	c.Audit(request.Fields{"topic": spec.Name})
-	var created bool
-	err = c.WithConn(vhost, func(conn *broker.Conn) (err error) {
-		topic, existed := conn.Topic(spec.Name)
-		grow := existed && req.Body.Partitions != nil && topic.Partitions != spec.Partitions
-		// The new count is only checked here, so that an invalid count fails before the log is changed.
-		if grow && topic.Log {
-			if err := conn.AddPartitions(spec.Name, spec.Partitions, true); err != nil {
-				return err
-			}
-		}
-		if existed && req.Body.Retention != nil {
-			if err := guardTopic(c, req.LossGuard, conn, spec.Name, nil, req.Body.Retention); err != nil {
-				return err
-			}
-		}
+	log := topology.ExchangeLogSpec{Exchange: exchange, Topic: spec, Owner: kernel.NewOwner(req.Body.User)}
 
-		log := topology.ExchangeLogSpec{Exchange: exchange, Topic: spec, Owner: kernel.NewOwner(req.Body.User)}
-		if created, err = conn.PutExchangeLog(log); err != nil {
+	var created bool
+	steps := func(client *topology.Client) (err error) {
+		topic, existed := client.Topic(spec.Name)
+		if created, err = client.PutExchangeLog(log); err != nil || !existed {
 			return err
 		}
-
-		if grow {
-			if err := conn.AddPartitions(spec.Name, spec.Partitions, false); err != nil {
-				return err
-			}
+		if req.Body.Partitions != nil && topic.Partitions != spec.Partitions {
+			err = client.AddPartitions(spec.Name, spec.Partitions, false)
 		}
-		if existed && req.Body.Retention != nil {
-			return conn.UpdateTopic(spec.Name, req.Body.Retention)
+		if err != nil || req.Body.Retention == nil {
+			return err
 		}
-		return nil
-	})
-	if err != nil {
-		return api.PutResult{}, err
+		return client.UpdateTopic(spec.Name, req.Body.Retention)
 	}
-	return api.PutResult{Created: created}, nil
+	err = c.WithConn(vhost, func(conn *broker.Conn) error { return changeInSteps(c, req.LossGuard, conn, steps) })
+	return api.PutResult{Created: created}, err
 }
 
 func deleteExchangeLog(c *request.Caller, req *api.ObjectPath) (api.NoContent, error) {

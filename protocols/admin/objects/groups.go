@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -192,7 +192,7 @@ func rewindGroup(c *request.Caller, req *api.RewindRequest) (api.NoContent, erro
 				return err
 			}
 			if res.Discarded > 0 {
-				return refuseLosses(match.Loss{Text: fmt.Sprintf("group '%s' would skip %d of its unread records", name, res.Discarded)})
+				return refuseLosses(preview.Loss{Text: fmt.Sprintf("group '%s' would skip %d of its unread records", name, res.Discarded)})
 			}
 		}
 

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
+	"github.com/trivium-mq/trivium/protocols/admin/preview"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -17,7 +17,7 @@ import (
 const maxNamedLosses = 5
 
 // refuseLosses returns the error of an api.LossGuard, or nil if there are no losses. The largest loss must come first.
-func refuseLosses(losses ...match.Loss) error {
+func refuseLosses(losses ...preview.Loss) error {
 	if len(losses) == 0 {
 		return nil
 	}
@@ -33,7 +33,7 @@ func refuseLosses(losses ...match.Loss) error {
 }
 
 // describeTotal returns a text such as " (30 messages in total)", or "" if the size of a loss is unknown.
-func describeTotal(losses []match.Loss) string {
+func describeTotal(losses []preview.Loss) string {
 	var total int64
 	var bound string
 	for _, loss := range losses {
@@ -48,38 +48,36 @@ func describeTotal(losses []match.Loss) string {
 	return fmt.Sprintf(" (%s%d messages in total)", bound, total)
 }
 
-// guardChange applies a guard to the change of a tenant that edit makes in a draft.
-func guardChange(c *request.Caller, guard api.LossGuard, tenant string, edit func(*match.Draft)) error {
-	if !guard.KeepMessages {
-		return nil
+// tryChange makes a change of a tenant on a copy of the catalog. It returns the error of the change, or that of the guard.
+func tryChange(c *request.Caller, guard api.LossGuard, tenant string, change func(*topology.Service) error) (*preview.Preview, error) {
+	p := preview.New(c.Broker, c.Bridges.Shovels)
+	if err := change(p.After.Topology); err != nil || !guard.KeepMessages {
+		return p, err
 	}
-
-	draft := match.NewDraft(c.Broker.View)
-	edit(draft)
-	return refuseLosses(draft.Losses(c.Ctx, c.Broker.Status, tenant)...)
+	return p, refuseLosses(p.Losses(c.Ctx, tenant)...)
 }
 
-// guardPolicy applies a guard to setting a policy.
-func guardPolicy(c *request.Caller, guard api.LossGuard, p kernel.Policy) error {
-	return guardChange(c, guard, p.Tenant, func(d *match.Draft) { d.PutPolicies([]kernel.Policy{p}, nil) })
+// changeGuarded makes a change of one commit, unless the guard refuses it.
+func changeGuarded(c *request.Caller, guard api.LossGuard, tenant string, change func(*topology.Service) error) error {
+	if guard.KeepMessages {
+		if _, err := tryChange(c, guard, tenant, change); err != nil {
+			return err
+		}
+	}
+	return change(c.Topology)
 }
 
-// guardTopic applies a guard to a change of a topic's settings; see topology.Client.PreviewSettings.
-func guardTopic(
-	c *request.Caller,
-	guard api.LossGuard,
-	conn *broker.Conn,
-	name string,
-	changes []kernel.ConfigChange,
-	retentionMs *int64,
-) error {
-	if !guard.KeepMessages {
-		return nil
-	}
-
-	next, err := conn.PreviewSettings(name, changes, retentionMs)
+// changeInSteps makes a change of several commits. It makes none if the guard or one of the steps would refuse.
+func changeInSteps(c *request.Caller, guard api.LossGuard, conn *broker.Conn, steps func(*topology.Client) error) error {
+	_, err := tryChange(c, guard, conn.Tenant().Name(), func(s *topology.Service) error {
+		client, err := s.NewClientLike(conn.Client)
+		if err != nil {
+			return err
+		}
+		return steps(client)
+	})
 	if err != nil {
 		return err
 	}
-	return guardChange(c, guard, next.Tenant, func(d *match.Draft) { d.ReplaceTopic(&next) })
+	return steps(conn.Client)
 }

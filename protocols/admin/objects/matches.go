@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
@@ -25,12 +26,11 @@ func matchPolicy(operator bool) request.Handler[api.PutPolicyRequest, *api.Match
 		}
 
 		p.Author = policyAuthor(c, p.Tenant)
-		if err := guardPolicy(c, req.LossGuard, p); err != nil {
+		tried, err := tryChange(c, req.LossGuard, p.Tenant, func(s *topology.Service) error { return s.PutPolicy(c.Ctx, p) })
+		if err != nil {
 			return nil, err
 		}
-
-		report, err := match.Policy(c.Ctx, c.Broker.View, p)
-		return &report, err
+		return new(match.Policy(c.Ctx, tried.Now.View, tried.After.View, p.Tenant, operator, p.Name)), nil
 	}
 }
 

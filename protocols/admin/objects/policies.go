@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 	"github.com/trivium-mq/trivium/protocols/admin/definitions"
-	"github.com/trivium-mq/trivium/protocols/admin/match"
 	"github.com/trivium-mq/trivium/protocols/admin/request"
 	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
@@ -67,26 +67,18 @@ func putPolicy(operator bool) request.Handler[api.PutPolicyRequest, api.PutResul
 		if err := c.Topology.CheckPolicyDenials(p); err != nil {
 			return api.PutResult{}, err
 		}
-		if err := guardPolicy(c, req.LossGuard, p); err != nil {
-			return api.PutResult{}, err
-		}
 
 		_, absent := c.Topology.Policy(p.Tenant, operator, p.Name)
-		if err := c.Topology.PutPolicy(c.Ctx, p); err != nil {
-			return api.PutResult{}, err
-		}
-		return api.PutResult{Created: absent != nil}, nil
+		err = changeGuarded(c, req.LossGuard, p.Tenant, func(s *topology.Service) error { return s.PutPolicy(c.Ctx, p) })
+		return api.PutResult{Created: absent != nil}, err
 	}
 }
 
 func deletePolicy(operator bool) request.Handler[api.DeletePolicyRequest, api.NoContent] {
 	return func(c *request.Caller, req *api.DeletePolicyRequest) (api.NoContent, error) {
-		drop := func(d *match.Draft) { d.DropPolicy(req.VHost, operator, req.Name) }
-		if err := guardChange(c, req.LossGuard, req.VHost, drop); err != nil {
-			return api.NoContent{}, err
-		}
-
-		err := c.Topology.DropPolicy(c.Ctx, req.VHost, operator, req.Name)
+		err := changeGuarded(c, req.LossGuard, req.VHost, func(s *topology.Service) error {
+			return s.DropPolicy(c.Ctx, req.VHost, operator, req.Name)
+		})
 		if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
 			return api.NoContent{}, rest.ErrNotFound
 		}

@@ -164,11 +164,16 @@ func previewQueueDeletion(c *request.Caller, req *api.ObjectPath) (*api.QueueDel
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
 	}
 
-	deletes := c.Topology.PreviewDeletion(c.Ctx, q.Address)
+	after := c.Broker.Copy()
+	if err := after.Topology.TryDeletion(c.Ctx, q.Address); err != nil {
+		return nil, err
+	}
+
+	_, keepsTopic := after.View.State().TopicByID(t.ID)
 	messages, isComplete := countMessages(c, &q)
 	d := api.QueueDeletion{
 		Topic:        t.Name,
-		DeletesTopic: deletes.Topic,
+		DeletesTopic: !keepsTopic,
 		LogMessages:  t.Length(),
 		Messages:     unsettled(&q),
 		Scheduled:    messages.Scheduled,
@@ -177,13 +182,14 @@ func previewQueueDeletion(c *request.Caller, req *api.ObjectPath) (*api.QueueDel
 	d.MayHaveScheduled = messages.Scheduled > 0 || !isComplete
 
 	tenant, ok := c.Broker.View.Tenant(t.Tenant)
-	if !ok || !deletes.Bindings || t.Kind != kernel.Plain {
+	next, _ := after.View.Tenant(t.Tenant) // it has had the queue
+	if !ok || t.Kind != kernel.Plain || len(next.Table().BindingsOf(t.Name)) > 0 {
 		return &d, nil
 	}
 
 	bindings := tenant.Table().BindingsOf(t.Name)
 	d.Bindings = len(bindings)
-	if !deletes.Topic {
+	if keepsTopic {
 		for _, b := range bindings {
 			d.UnboundFrom = append(d.UnboundFrom, b.Exchange)
 		}

@@ -49,20 +49,14 @@ func putTopicConfig(c *request.Caller, req *api.PutTopicConfigRequest) (api.NoCo
 		if ok && req.Items != nil {
 			update.Changes = editedSettings(describeConfig(c.Backend, t), req.Items)
 		}
-		if err := guardTopic(c, req.LossGuard, conn, name, update.Changes, nil); err != nil {
-			return err
-		}
 
 		grow := ok && req.Body.Partitions != nil && req.Body.Partitions.Int32() != t.Partitions
-		if grow { // so that an invalid request changes nothing
-			if err := conn.AddPartitions(name, req.Body.Partitions.Int32(), true); err != nil {
+		return changeInSteps(c, req.LossGuard, conn, func(client *topology.Client) error {
+			if err := client.AlterConfig(c.Ctx, topology.KindTopic, name, update); err != nil || !grow {
 				return err
 			}
-		}
-		if err := conn.AlterConfig(c.Ctx, topology.KindTopic, name, update); err != nil || !grow {
-			return err
-		}
-		return conn.AddPartitions(name, req.Body.Partitions.Int32(), false)
+			return client.AddPartitions(name, req.Body.Partitions.Int32(), false)
+		})
 	})
 	return api.NoContent{}, err
 }

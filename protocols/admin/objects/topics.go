@@ -178,16 +178,14 @@ func updateTopic(c *request.Caller, conn *broker.Conn, t *kernel.Topic, body *ap
 	if err != nil {
 		return err
 	}
-	if err := guardTopic(c, guard, conn, t.Name, changes, body.Retention); err != nil {
-		return err
-	}
-
-	if len(changes) > 0 {
-		if err := conn.AlterConfig(c.Ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: changes}); err != nil {
-			return err
+	return changeInSteps(c, guard, conn, func(client *topology.Client) error {
+		if len(changes) > 0 {
+			if err := client.AlterConfig(c.Ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: changes}); err != nil {
+				return err
+			}
 		}
-	}
-	return conn.UpdateTopic(t.Name, body.Retention)
+		return client.UpdateTopic(t.Name, body.Retention)
+	})
 }
 
 // topicRetention returns the retention of a new topic for retention_ms, which may be nil.

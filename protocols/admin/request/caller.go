@@ -24,7 +24,7 @@ const Protocol = rest.Protocol
 type Caller struct {
 	*rest.Request
 	*Backend
-	Ctx  context.Context // the request's, or that of a preview
+	Ctx  context.Context // the request's
 	User users.Account   // zero before the login
 
 	conditions precondition.Guard // see PrepareConditional

@@ -266,7 +266,7 @@ func (s *Service) CheckPut(spec *Spec) error {
 
 // checkRights checks the permissions that a shovel needs when it is set.
 func (s *Service) checkRights(spec *Spec) error {
-	if err := s.authorize(nil, spec); err != nil {
+	if err := s.authorize(spec); err != nil {
 		return err
 	}
 	old, _ := s.Get(spec.Tenant, spec.Name)

@@ -3,10 +3,12 @@ package shovel
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -32,14 +34,6 @@ func (s *Spec) Tenants() []string {
 	return tenants
 }
 
-// ownerAfter returns the owner of a shovel after the departure of a user.
-func (s *Spec) ownerAfter(user *access.Departure) kernel.Owner {
-	if s.mayBeKept() {
-		return user.Transfer(s.Owner, s.Tenants()...)
-	}
-	return user.Stop(s.Owner)
-}
-
 // OrphanShovels is a users.Orphaner for shovels.
 func OrphanShovels(tx *controller.Tx, user *access.Departure) {
 	tx.State.Values(topology.ShovelPrefix, func(key string, value []byte) {
@@ -47,7 +41,10 @@ func OrphanShovels(tx *controller.Tx, user *access.Departure) {
 		if !ok {
 			return
 		}
-		owner := spec.ownerAfter(user)
+		owner := user.Stop(spec.Owner)
+		if spec.mayBeKept() {
+			owner = user.Transfer(spec.Owner, spec.Tenants()...)
+		}
 		if owner == spec.Owner {
 			return
 		}
@@ -60,26 +57,18 @@ func OrphanShovels(tx *controller.Tx, user *access.Departure) {
 	})
 }
 
-// Stops lists the shovels that would stop if the users and permissions were changed to after. It complements
-// topology.Service.Stops.
-func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
-	check := func(dir *access.Directory, spec *Spec) error {
-		return cmp.Or(checkOwner(dir, spec), s.authorize(dir, spec))
-	}
+// OnCopy returns a service that examines the shovels in a copy of the catalog. It can neither change nor run one.
+func (s *Service) OnCopy(view *metacache.View, objects *topology.Service) *Service {
+	return &Service{cfg: Config{View: view, Topology: objects, ClusterID: s.cfg.ClusterID}}
+}
 
-	now := s.cfg.View.Directory()
+// Stops lists the unfinished shovels whose owners lack a right. It complements topology.Service.Stops.
+func (s *Service) Stops() (list []topology.Stop) {
 	for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
-		next := *spec
-		next.Owner = spec.ownerAfter(now.DepartureTo(after, spec.Owner))
-
-		if err := check(after, &next); err != nil && spec.Result == nil && check(now, spec) == nil {
-			list = append(list, topology.Stop{
-				Tenant: spec.Tenant,
-				Kind:   kindShovel,
-				Name:   spec.Name,
-				User:   spec.Owner.User(),
-				Effect: "stops: " + err.Error(),
-			})
+		if err := cmp.Or(checkOwner(s.cfg.View.Directory(), spec), s.authorize(spec)); err != nil && spec.Result == nil {
+			stop := topology.Stop{Tenant: spec.Tenant, Kind: kindShovel, Name: spec.Name, User: spec.Owner.User()}
+			stop.Effect, stop.Reason = topology.StopsWholly, err.Error()
+			list = append(list, stop)
 		}
 	}
 	return list
@@ -106,21 +95,17 @@ func checkOwner(dir *access.Directory, spec *Spec) error {
 		spec.Tenant, user)
 }
 
-// Preview returns what putting a shovel would leave behind at another broker, or "", and the CodeAccessRefused that
-// would block the shovel under the permissions of after, or nil.
-func (s *Service) Preview(after *access.Directory, next Spec) (warning string, refusal error) {
+// Preview returns what putting a shovel would leave behind at another broker, or "", and the lack of a right or of a
+// tenant that would block the shovel, or nil.
+func (s *Service) Preview(next Spec) (warning string, refusal error) {
 	if old, ok := s.Get(next.Tenant, next.Name); ok {
 		next.restoreSecrets(old)
 		next.inherit(old)
 	}
 
-	err := cmp.Or(checkOwner(after, &next), s.authorize(after, &next))
-	for _, tenant := range next.Tenants() {
-		if _, exists := s.cfg.View.Tenant(tenant); !exists && after.OwnerRights(next.Owner, tenant, "") == nil {
-			err = kernel.NewError(kernel.CodeAccessRefused, "access to vhost '%s' refused for user '%s'", tenant, next.Owner.User())
-		}
-	}
-	if kernel.CodeOf(err) != kernel.CodeAccessRefused {
+	err := cmp.Or(checkOwner(s.cfg.View.Directory(), &next), s.authorize(&next))
+	lacksTenant := slices.ContainsFunc(next.Tenants(), func(name string) bool { return !s.cfg.Topology.HasTenant(name) })
+	if kernel.CodeOf(err) != kernel.CodeAccessRefused && !lacksTenant {
 		return next.Warning, nil
 	}
 	return next.Warning, err

@@ -168,7 +168,7 @@ func (s *Service) boundedTargets(
 	spec *Spec,
 	sample *shovelpb.Sample,
 ) (queues []boundedQueue, certain bool, err error) {
-	if err := s.authorize(nil, spec); err != nil {
+	if err := s.authorize(spec); err != nil {
 		return nil, false, err
 	}
 

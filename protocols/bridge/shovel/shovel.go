@@ -181,7 +181,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 
 	var err error
 	t.reader, err = t.s.restrictedReader(t.spec)
-	return cmp.Or(err, t.s.authorizeSource(nil, t.spec))
+	return cmp.Or(err, t.s.authorizeSource(t.spec))
 }
 
 // allowMessage is Runner.allow.
@@ -367,7 +367,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	if err := t.s.declareSource(ctx, t.spec, false); err != nil {
 		return nil, err
 	}
-	if err := t.s.authorizeSource(nil, t.spec); err != nil {
+	if err := t.s.authorizeSource(t.spec); err != nil {
 		return nil, err
 	}
 

@@ -1,7 +1,8 @@
-package match
+package preview
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 // The results in this file decide about confirmations and refusals. Unlike a MatchReport, they are never partial.
@@ -24,7 +26,7 @@ type Reach struct {
 }
 
 // matcherOf returns a function that reports whether the pattern of some policy matches a name.
-func (p *Planned) matcherOf(policies ...*kernel.Policy) func(name string) bool {
+func (p *Preview) matcherOf(policies ...*kernel.Policy) func(name string) bool {
 	return func(name string) bool {
 		return slices.ContainsFunc(policies, func(v *kernel.Policy) bool {
 			if p.patterns[v.Pattern] == nil {
@@ -36,19 +38,19 @@ func (p *Planned) matcherOf(policies ...*kernel.Policy) func(name string) bool {
 }
 
 // Reach returns the reach of a policy that is created, changed or deleted.
-func (p *Planned) Reach(tenant string, operator bool, name string) (reach Reach) {
+func (p *Preview) Reach(tenant string, operator bool, name string) (reach Reach) {
 	var versions, lower []*kernel.Policy
-	for _, view := range []*metacache.View{p.after, p.now} {
+	for _, view := range []*metacache.View{p.After.View, p.Now.View} {
 		if version, ok := view.State().Policy(tenant, operator, name); ok {
 			versions = append(versions, version)
 		}
 	}
-	t, ok := p.now.Tenant(tenant)
+	t, ok := p.Now.View.Tenant(tenant)
 	if !ok || len(versions) == 0 {
 		return reach
 	}
 
-	state, matches := p.now.State(), p.matcherOf(versions...)
+	state, matches := p.Now.View.State(), p.matcherOf(versions...)
 	add := func(name string) {
 		if matches(name) {
 			reach.Names = append(reach.Names, name)
@@ -60,7 +62,7 @@ func (p *Planned) Reach(tenant string, operator bool, name string) (reach Reach)
 			state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) { add(metacache.QueueName(g.Address)) })
 		}
 	})
-	if slices.ContainsFunc(versions, func(v *kernel.Policy) bool { return hasAlternate(v) || v.ApplyTo == kernel.PolicyExchanges }) {
+	if slices.ContainsFunc(versions, match.ActsOnExchanges) {
 		t.Table().Exchanges(func(x kernel.Exchange) { add(x.Name) })
 	}
 	slices.Sort(reach.Names)
@@ -77,9 +79,9 @@ func (p *Planned) Reach(tenant string, operator bool, name string) (reach Reach)
 }
 
 // KeysFor returns the keys of all planned policies whose patterns match a name.
-func (p *Planned) KeysFor(tenant, name string) fieldtable.Object {
+func (p *Preview) KeysFor(tenant, name string) fieldtable.Object {
 	keys := fieldtable.Object{}
-	p.after.State().PoliciesOf(tenant, func(planned *kernel.Policy) {
+	p.After.View.State().PoliciesOf(tenant, func(planned *kernel.Policy) {
 		if p.matcherOf(planned)(name) {
 			maps.Copy(keys, fieldtable.ObjectOf(planned.Definition))
 		}
@@ -92,9 +94,9 @@ var protectingKeys = []string{queuesettings.RetentionAge, queuesettings.Retentio
 
 // Protects reports whether a queue will keep fewer messages because a policy loses its present value of a field.
 // field is priority, apply-to or a key of the definition.
-func (p *Planned) Protects(tenant string, operator bool, name, field string) bool {
-	old, existed := p.now.State().Policy(tenant, operator, name)
-	planned, exists := p.after.State().Policy(tenant, operator, name)
+func (p *Preview) Protects(tenant string, operator bool, name, field string) bool {
+	old, existed := p.Now.View.State().Policy(tenant, operator, name)
+	planned, exists := p.After.View.State().Policy(tenant, operator, name)
 	if !existed || !exists || len(p.tightenedIn(tenant)) == 0 {
 		return false
 	}
@@ -111,18 +113,18 @@ func (p *Planned) Protects(tenant string, operator bool, name, field string) boo
 		return false
 	}
 
-	d := NewDraft(p.after)
-	d.PutPolicies([]kernel.Policy{restored}, nil)
-	return slices.ContainsFunc(p.tightenedSince(d.view(), tenant), func(name string) bool {
+	other := p.After.Copy()
+	err := other.Topology.PutPolicy(context.Background(), restored)
+	return err == nil && slices.ContainsFunc(p.tightenedSince(other.View, tenant), func(name string) bool {
 		_, found := slices.BinarySearch(p.tightenedIn(tenant), name)
 		return found
 	})
 }
 
 // tightenedIn is tightenedSince for the present state.
-func (p *Planned) tightenedIn(tenant string) []string {
+func (p *Preview) tightenedIn(tenant string) []string {
 	if _, known := p.tightened[tenant]; !known {
-		p.tightened[tenant] = p.tightenedSince(p.now, tenant)
+		p.tightened[tenant] = p.tightenedSince(p.Now.View, tenant)
 	}
 	return p.tightened[tenant]
 }
@@ -130,8 +132,8 @@ func (p *Planned) tightenedIn(tenant string) []string {
 // tightenedSince returns the sorted names of the queues and topics that get a lower limit or a shorter retention.
 // The default size limit of a queue's history returns whenever a short retention is removed, so it counts only for a
 // log that exceeds it.
-func (p *Planned) tightenedSince(before *metacache.View, tenant string) (names []string) {
-	after, unlimited := p.after, new(kernel.NoLimits())
+func (p *Preview) tightenedSince(before *metacache.View, tenant string) (names []string) {
+	after, unlimited := p.After.View, new(kernel.NoLimits())
 	before.State().TopicsOf(tenant, func(old *kernel.Topic) {
 		next, ok := after.State().TopicByID(old.ID)
 		if !ok || old.Internal {
@@ -139,7 +141,7 @@ func (p *Planned) tightenedSince(before *metacache.View, tenant string) (names [
 		}
 
 		from, to := before.Retention(old), after.Retention(next)
-		if to.Evictable && from.Bytes == 0 && !p.stored.Exceeds(old, to.Bytes) {
+		if to.Evictable && from.Bytes == 0 && !p.Stored.Exceeds(old, to.Bytes) {
 			to.Bytes = 0
 		}
 		if Shortens(from, to) {
@@ -172,12 +174,9 @@ func Shortens(old, next kernel.Retention) bool {
 	return lowers(old.Millis(), next.Millis()) || (!old.Delete && lowers(cmp.Or(old.Bytes, -1), cmp.Or(next.Bytes, -1)))
 }
 
-// Retention returns the effective retention of a topic under the planned policies.
-func (p *Planned) Retention(t *kernel.Topic) kernel.Retention { return p.after.Retention(t) }
-
 // ShortenedSettings returns the present values of those settings of a topic whose values in next can discard records.
 // It leaves out what a planned policy alone shortens.
-func (p *Planned) ShortenedSettings(t, next *kernel.Topic) map[string]string {
+func (p *Preview) ShortenedSettings(t, next *kernel.Topic) map[string]string {
 	settings := map[string]string{}
 	compare := func(name string, now, unchanged, planned int64) {
 		if lowers(now, planned) && lowers(unchanged, planned) {
@@ -185,9 +184,9 @@ func (p *Planned) ShortenedSettings(t, next *kernel.Topic) map[string]string {
 		}
 	}
 
-	now, unchanged, planned := p.now.RetentionLimits(t), p.after.RetentionLimits(t), p.after.Retention(next)
+	now, unchanged, planned := p.Now.View.RetentionLimits(t), p.After.View.RetentionLimits(t), p.After.View.Retention(next)
 	compare(kernel.RetentionMs, now.Millis(), unchanged.Millis(), planned.Millis())
-	if t.Config.Has(kernel.RetentionBytes) || (planned.Bytes > 0 && p.stored.Exceeds(t, planned.Bytes)) {
+	if t.Config.Has(kernel.RetentionBytes) || (planned.Bytes > 0 && p.Stored.Exceeds(t, planned.Bytes)) {
 		compare(kernel.RetentionBytes, cmp.Or(now.Bytes, -1), cmp.Or(unchanged.Bytes, -1), cmp.Or(planned.Bytes, -1))
 	}
 	if !t.Config.Deletes() && Shortens(kernel.Retention{}, planned) {

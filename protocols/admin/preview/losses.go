@@ -1,4 +1,4 @@
-package match
+package preview
 
 import (
 	"cmp"
@@ -24,14 +24,14 @@ type Loss struct {
 	Policies     []*kernel.Policy // those that apply to it before or after the change
 }
 
-// Losses describes the stored messages that the draft's lower limits and shorter retentions would discard in some tenants.
+// Losses describes the stored messages that lower limits and shorter retentions would discard in some tenants.
 // It returns the largest loss first. An object whose leader does not answer counts as affected, and comes last.
 //
 // A lower message TTL is no loss, because a message keeps the TTL under which it has arrived.
-func (d *Draft) Losses(ctx context.Context, stats *status.Service, tenants ...string) (losses []Loss) {
-	f := lossFinder{ctx: ctx, stats: stats, now: d.now, after: d.view()}
+func (p *Preview) Losses(ctx context.Context, tenants ...string) (losses []Loss) {
+	stats := p.Now.Status
 	topics := stats.Topics(func(t *kernel.Topic) bool {
-		return !t.Internal && slices.Contains(tenants, t.Tenant) && keepsLess(f.retentions(t))
+		return !t.Internal && slices.Contains(tenants, t.Tenant) && keepsLess(p.retentions(t))
 	})
 	backlogs := make(map[kernel.TopicID]backlog, len(topics))
 	for _, t := range topics {
@@ -41,18 +41,18 @@ func (d *Draft) Losses(ctx context.Context, stats *status.Service, tenants ...st
 	groups := stats.ShareGroups(func(at kernel.ShareGroupAddress) bool { return slices.Contains(tenants, at.Tenant) })
 	groups = slices.DeleteFunc(groups, func(g status.ShareGroup) bool {
 		_, isShortened := backlogs[g.Topic.ID]
-		return !isShortened && !tightens(f.limits(&g))
+		return !isShortened && !tightens(p.limits(&g))
 	})
 	stats.MeasureTopics(ctx, topics)
 	stats.MeasureShareGroups(ctx, groups, &statuspb.Detail{Backlog: true})
 
 	for i := range groups {
 		g := &groups[i]
-		if loss := f.ofQueue(g); loss.Text != "" {
+		if loss := p.ofQueue(g); loss.Text != "" {
 			loss.Text = fmt.Sprintf("queue '%s' in vhost '%s' %s", g.Name, g.Address.Tenant, loss.Text)
 			loss.Tenant, loss.Name = g.Address.Tenant, g.Name
-			old, next := metacache.GroupSubject(g.Topic, g.Spec), metacache.GroupSubject(f.planned(g.Topic), g.Spec)
-			loss.Policies = f.policiesOf(loss.Tenant, old, next)
+			old, next := metacache.GroupSubject(g.Topic, g.Spec), metacache.GroupSubject(p.planned(g.Topic), g.Spec)
+			loss.Policies = p.policiesOf(loss.Tenant, old, next)
 			losses = append(losses, loss)
 		}
 		if b := backlogOf(g); g.Spec.Owner && b.messages > backlogs[g.Topic.ID].messages {
@@ -61,10 +61,10 @@ func (d *Draft) Losses(ctx context.Context, stats *status.Service, tenants ...st
 	}
 	for i := range topics {
 		t := &topics[i]
-		if loss := f.ofTopic(t, backlogs[t.ID]); loss.Text != "" {
+		if loss := p.ofTopic(ctx, t, backlogs[t.ID]); loss.Text != "" {
 			loss.Text = fmt.Sprintf("topic '%s' in vhost '%s' %s", t.Name, t.Tenant, loss.Text)
 			loss.Tenant, loss.Name = t.Tenant, t.Name
-			loss.Policies = f.policiesOf(t.Tenant, metacache.TopicSubject(t.Topic), metacache.TopicSubject(f.planned(t.Topic)))
+			loss.Policies = p.policiesOf(t.Tenant, metacache.TopicSubject(t.Topic), metacache.TopicSubject(p.planned(t.Topic)))
 			losses = append(losses, loss)
 		}
 	}
@@ -99,44 +99,37 @@ func compactsMore(old, next kernel.Compaction) bool {
 	return next.Enabled && (!old.Enabled || next.MinLag < old.MinLag)
 }
 
-// lossFinder compares planned limits with what is stored.
-type lossFinder struct {
-	ctx        context.Context
-	stats      *status.Service
-	now, after *metacache.View
-}
-
-// planned returns a topic as the draft has it, or t if it is newer than the draft.
-func (f *lossFinder) planned(t *kernel.Topic) *kernel.Topic {
-	if next, ok := f.after.State().TopicByID(t.ID); ok {
+// planned returns a topic as the copy has it, or t if it is newer than the copy.
+func (p *Preview) planned(t *kernel.Topic) *kernel.Topic {
+	if next, ok := p.After.View.State().TopicByID(t.ID); ok {
 		return next
 	}
 	return t
 }
 
 // policiesOf returns the policies that apply to an object before or after the change.
-func (f *lossFinder) policiesOf(tenant string, old, next policy.Subject) (list []*kernel.Policy) {
-	for view, subject := range map[*metacache.View]policy.Subject{f.now: old, f.after: next} {
+func (p *Preview) policiesOf(tenant string, old, next policy.Subject) (list []*kernel.Policy) {
+	for view, subject := range map[*metacache.View]policy.Subject{p.Now.View: old, p.After.View: next} {
 		if t, ok := view.Tenant(tenant); ok {
 			effective := t.Policies().For(subject)
 			list = append(list, effective.Policy, effective.Operator)
 		}
 	}
-	return slices.DeleteFunc(list, func(p *kernel.Policy) bool { return p == nil })
+	return slices.DeleteFunc(list, func(v *kernel.Policy) bool { return v == nil })
 }
 
-func (f *lossFinder) retentions(t *kernel.Topic) (old, next kernel.Retention) {
-	return f.now.Retention(t), f.after.Retention(f.planned(t))
+func (p *Preview) retentions(t *kernel.Topic) (old, next kernel.Retention) {
+	return p.Now.View.Retention(t), p.After.View.Retention(p.planned(t))
 }
 
-func (f *lossFinder) limits(g *status.ShareGroup) (old, next *kernel.Limits) {
+func (p *Preview) limits(g *status.ShareGroup) (old, next *kernel.Limits) {
 	unlimited := new(kernel.NoLimits())
-	return cmp.Or(f.now.Limits(g.Topic, g.Spec), unlimited), cmp.Or(f.after.Limits(f.planned(g.Topic), g.Spec), unlimited)
+	return cmp.Or(p.Now.View.Limits(g.Topic, g.Spec), unlimited), cmp.Or(p.After.View.Limits(p.planned(g.Topic), g.Spec), unlimited)
 }
 
 // ofQueue describes what a share group would lose, or returns the zero Loss.
-func (f *lossFinder) ofQueue(g *status.ShareGroup) Loss {
-	old, next := f.limits(g)
+func (p *Preview) ofQueue(g *status.ShareGroup) Loss {
+	old, next := p.limits(g)
 	stored, ready := backlogOf(g), g.Count(statuspb.Ready)
 	drops := next.Overflow == kernel.DropHead && ready > 0
 
@@ -163,8 +156,8 @@ func (f *lossFinder) ofQueue(g *status.ShareGroup) Loss {
 }
 
 // ofTopic describes what a topic's log would lose, or returns the zero Loss. unsettled is the part that retention cannot delete.
-func (f *lossFinder) ofTopic(t *status.Topic, unsettled backlog) Loss {
-	old, next := f.retentions(t.Topic)
+func (p *Preview) ofTopic(ctx context.Context, t *status.Topic, unsettled backlog) Loss {
+	old, next := p.retentions(t.Topic)
 	records := t.Length() - unsettled.messages
 	age := time.Duration(kernel.Millis()-t.Stats.GetSpace().GetOldest()) * time.Millisecond
 
@@ -176,7 +169,7 @@ func (f *lossFinder) ofTopic(t *status.Topic, unsettled backlog) Loss {
 		return Loss{}
 	case lowers(old.Millis(), next.Millis()) && (next.Delete || age > next.Age):
 		cause = "the shorter retention"
-	case lowers(cmp.Or(old.Bytes, -1), cmp.Or(next.Bytes, -1)) && f.exceeds(t, next.Bytes, unsettled):
+	case lowers(cmp.Or(old.Bytes, -1), cmp.Or(next.Bytes, -1)) && p.exceeds(ctx, t, next.Bytes, unsettled):
 		cause = "the lower size limit"
 	case compactsMore(old.Compaction, next.Compaction):
 		cause = "compaction"
@@ -187,13 +180,13 @@ func (f *lossFinder) ofTopic(t *status.Topic, unsettled backlog) Loss {
 }
 
 // exceeds reports whether the settled records of some partition may be larger than a limit in bytes.
-func (f *lossFinder) exceeds(t *status.Topic, limit int64, unsettled backlog) bool {
+func (p *Preview) exceeds(ctx context.Context, t *status.Topic, limit int64, unsettled backlog) bool {
 	if t.Partitions > 1 { // it is unknown which partition has the backlog
 		unsettled.bytes = 0
 	}
 
 	for i, bounds := range t.Stats.Partitions {
-		size, err := f.stats.Backlog(f.ctx, t.Topic, int32(i), bounds.Start)
+		size, err := p.Now.Status.Backlog(ctx, t.Topic, int32(i), bounds.Start)
 		if err != nil || size.GetBytes()-unsettled.bytes > limit {
 			return true
 		}
