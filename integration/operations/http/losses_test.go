@@ -45,3 +45,40 @@ func TestShortenedListOfLossesHasTheLargestFirstAndTheTotal(t *testing.T) {
 		}
 	}
 }
+
+func TestLossOfAQueueWithDeadLettersSaysSo(t *testing.T) {
+	s, queue := newDiscardScene(t, shared), harness.Name("jobs")
+	s.queue(queue, 8, amqp.Table{"x-dead-letter-exchange": "amq.fanout"})
+	policy := object{"pattern": "^" + queue + "$", "definition": object{"max-length": 5}}
+
+	got := s.api.Expect(t, http.StatusConflict, "PUT", "policies/%2F/"+queue+"?keep_messages=true", policy)
+
+	if want := "would dead-letter 3 of 8 messages"; !strings.Contains(got, want) {
+		t.Errorf("refusal: got %s, want %q in it", got, want)
+	}
+}
+
+func TestShorterRetentionNamesTheKafkaGroupsThatAreBehind(t *testing.T) {
+	s, topic, user := newDiscardScene(t, shared), harness.Name("readings"), harness.Name("user")
+	s.api.Must(t, "PUT", "topics/%2F/"+topic, object{})
+	s.publish("", topic, 10, nil)
+	s.commit("slow-"+topic, topic, 4)
+	s.commit("done-"+topic, topic, 10)
+	s.api.Must(t, "PUT", "users/"+user, object{"password": "secret-password", "tags": "management"})
+	own := "^" + topic + "$"
+	s.api.Must(t, "PUT", "permissions/%2F/"+user, object{"configure": own, "write": own, "read": own})
+	rule := object{"effect": "deny", "access": "all", "resource": "group", "name": "slow-" + topic}
+	s.api.Must(t, "PUT", "rules/%2F/"+user, object{"acls": []object{rule}, "mqtt": []object{}})
+
+	for group, caller := range map[string]harness.API{
+		"the Kafka group 'slow-" + topic + "'": s.api,
+		"a Kafka group":                        s.api.As(user, "secret-password"),
+	} {
+		got := caller.Expect(t, http.StatusConflict, "PUT", "topics/%2F/"+topic+"?keep_messages=true", object{"retention_ms": 0})
+
+		want := "up to 10 of its records to the shorter retention, including up to 6 that " + group + ` has not read"`
+		if !strings.Contains(got, want) {
+			t.Errorf("refusal: got %s, want %q in it", got, want)
+		}
+	}
+}

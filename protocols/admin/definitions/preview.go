@@ -115,7 +115,7 @@ func (c *Changes) countLosses(ctx context.Context, planned *preview.Preview) {
 	ctx, cancel := context.WithTimeout(ctx, maxReportsTime)
 	defer cancel()
 	for _, loss := range planned.Losses(ctx, slices.Collect(maps.Keys(tenants))...) {
-		c.Losses = append(c.Losses, loss.Text)
+		c.Losses = append(c.Losses, loss.Describe(func(_, _ string) bool { return true })) // only an administrator compares
 	}
 }
 

@@ -131,7 +131,7 @@ func importFile(c *request.HTTPCaller, req *api.ImportRequest, f *definitions.Fi
 
 	isRefused := len(report.Problems) > 0 && !req.SkipUnsupported
 	if req.KeepMessages && !isRefused {
-		if err := refuseLosses(p.Losses(c.Ctx)...); err != nil {
+		if err := refuseLosses(c.Caller, p.Losses(c.Ctx)...); err != nil {
 			return err
 		}
 	}

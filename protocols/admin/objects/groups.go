@@ -192,7 +192,8 @@ func rewindGroup(c *request.Caller, req *api.RewindRequest) (api.NoContent, erro
 				return err
 			}
 			if res.Discarded > 0 {
-				return refuseLosses(preview.Loss{Text: fmt.Sprintf("group '%s' would skip %d of its unread records", name, res.Discarded)})
+				text := fmt.Sprintf("group '%s' would skip %d of its unread records", name, res.Discarded)
+				return refuseLosses(c, preview.Loss{Text: text})
 			}
 		}
 

@@ -17,14 +17,21 @@ import (
 const maxNamedLosses = 5
 
 // refuseLosses returns the error of an api.LossGuard, or nil if there are no losses. The largest loss must come first.
-func refuseLosses(losses ...preview.Loss) error {
+func refuseLosses(c *request.Caller, losses ...preview.Loss) error {
 	if len(losses) == 0 {
 		return nil
 	}
 
+	maySee := func(tenant, name string) bool {
+		var g kafkaGroup
+		g.Name = name
+		visible, err := visibleKafkaGroups(c, tenant, []kafkaGroup{g})
+		return err == nil && len(visible) > 0
+	}
+
 	var clauses []string
 	for _, loss := range losses[:min(len(losses), maxNamedLosses)] {
-		clauses = append(clauses, loss.Text)
+		clauses = append(clauses, loss.Describe(maySee))
 	}
 	if more := len(losses) - maxNamedLosses; more > 0 {
 		clauses = append(clauses, fmt.Sprintf("and %d more%s", more, describeTotal(losses)))
@@ -54,7 +61,7 @@ func tryChange(c *request.Caller, guard api.LossGuard, tenant string, change fun
 	if err := change(p.After.Topology); err != nil || !guard.KeepMessages {
 		return p, err
 	}
-	return p, refuseLosses(p.Losses(c.Ctx, tenant)...)
+	return p, refuseLosses(c, p.Losses(c.Ctx, tenant)...)
 }
 
 // changeGuarded makes a change of one commit, unless the guard refuses it.

@@ -10,8 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/protocols/admin/match"
 )
 
 // Loss is what a change would discard from one queue, topic or group.
@@ -22,6 +24,33 @@ type Loss struct {
 
 	Tenant, Name string           // of the queue or topic
 	Policies     []*kernel.Policy // those that apply to it before or after the change
+	Unread       []Unread         // of a topic, the largest first
+}
+
+// Unread is the part of a Loss that a Kafka consumer group has not read, at most.
+type Unread struct {
+	Group   string
+	Records int64
+}
+
+// maxNamedGroups is how many Kafka groups the description of a loss names.
+const maxNamedGroups = 3
+
+// Describe returns Text with the Kafka groups that lose unread records. It names only those that maySee accepts.
+func (l *Loss) Describe(maySee func(tenant, group string) bool) string {
+	text, joiner := l.Text, ", including"
+	for _, u := range l.Unread[:min(len(l.Unread), maxNamedGroups)] {
+		group := "a Kafka group"
+		if maySee(l.Tenant, u.Group) {
+			group = fmt.Sprintf("the Kafka group '%s'", u.Group)
+		}
+		text += fmt.Sprintf("%s up to %d that %s has not read", joiner, u.Records, group)
+		joiner = ", and"
+	}
+	if len(l.Unread) > maxNamedGroups {
+		text += fmt.Sprintf(" (%d groups are behind)", len(l.Unread))
+	}
+	return text
 }
 
 // Losses describes the stored messages that lower limits and shorter retentions would discard in some tenants.
@@ -59,18 +88,53 @@ func (p *Preview) Losses(ctx context.Context, tenants ...string) (losses []Loss)
 			backlogs[g.Topic.ID] = b
 		}
 	}
+
+	readers := map[string][]consumergroup.Group{} // by tenant
 	for i := range topics {
 		t := &topics[i]
 		if loss := p.ofTopic(ctx, t, backlogs[t.ID]); loss.Text != "" {
 			loss.Text = fmt.Sprintf("topic '%s' in vhost '%s' %s", t.Name, t.Tenant, loss.Text)
 			loss.Tenant, loss.Name = t.Tenant, t.Name
 			loss.Policies = p.policiesOf(t.Tenant, metacache.TopicSubject(t.Topic), metacache.TopicSubject(p.planned(t.Topic)))
+			if _, isListed := readers[t.Tenant]; !isListed {
+				readers[t.Tenant] = p.kafkaGroups(ctx, t.Tenant)
+			}
+			loss.Unread = unreadOf(t, loss.Messages, readers[t.Tenant])
 			losses = append(losses, loss)
 		}
 	}
 
 	slices.SortStableFunc(losses, func(a, b Loss) int { return cmp.Compare(b.Messages, a.Messages) })
 	return losses
+}
+
+// kafkaGroups returns none if the coordinator does not answer, because a loss stands without its groups.
+func (p *Preview) kafkaGroups(ctx context.Context, tenant string) []consumergroup.Group {
+	ctx, cancel := context.WithTimeout(ctx, match.MaxTime)
+	defer cancel()
+	groups, _ := p.Now.ConsumerGroups.ListOffsets(ctx, tenant)
+	return groups
+}
+
+// unreadOf returns the groups that have an offset in a topic and are behind. A partition without an offset is unread.
+func unreadOf(t *status.Topic, lost int64, groups []consumergroup.Group) (list []Unread) {
+	bounds, length := t.Stats.GetPartitions(), t.Length()
+	for _, g := range groups {
+		unread, reads := length, false
+		for _, o := range g.Offsets {
+			if o.Topic == t.ID && o.Partition >= 0 && int(o.Partition) < len(bounds) {
+				b := bounds[o.Partition]
+				unread -= max(min(o.Offset, b.End)-b.Start-b.Removed, 0)
+				reads = true
+			}
+		}
+		unread = min(unread, lost)
+		if reads && unread > 0 {
+			list = append(list, Unread{g.Name, unread})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Unread) int { return cmp.Compare(b.Records, a.Records) })
+	return list
 }
 
 var unknownLoss = Loss{Text: "may lose messages, which its leader did not count"}
@@ -132,6 +196,10 @@ func (p *Preview) ofQueue(g *status.ShareGroup) Loss {
 	old, next := p.limits(g)
 	stored, ready := backlogOf(g), g.Count(statuspb.Ready)
 	drops := next.Overflow == kernel.DropHead && ready > 0
+	verb := "drop"
+	if next.DeadLetter {
+		verb = "dead-letter"
+	}
 
 	// The stored size includes the headers, so it can exceed a limit that the messages are within.
 	limitsBytes := lowers(old.MaxBytes, next.MaxBytes) || (old.Overflow != next.Overflow && next.MaxBytes >= 0)
@@ -144,9 +212,9 @@ func (p *Preview) ofQueue(g *status.ShareGroup) Loss {
 		return Loss{}
 	case drops && next.MaxLength >= 0 && ready > next.MaxLength:
 		excess := ready - next.MaxLength
-		return Loss{Text: fmt.Sprintf("would drop %d of %d messages", excess, ready), Messages: excess, IsExact: true}
+		return Loss{Text: fmt.Sprintf("would %s %d of %d messages", verb, excess, ready), Messages: excess, IsExact: true}
 	case drops && limitsBytes && stored.bytes > next.MaxBytes:
-		return upTo(ready, "would drop the messages beyond %d of about %d bytes", next.MaxBytes, stored.bytes)
+		return upTo(ready, "would %s the messages beyond %d of about %d bytes", verb, next.MaxBytes, stored.bytes)
 	case lowers(cmp.Or(old.Expires, -1), cmp.Or(next.Expires, -1)) && g.Stats.ConsumerCount == 0:
 		return upTo(stored.messages, "has no consumer, and would expire with its backlog of %d", stored.messages)
 	case old.Provisional && !next.Provisional && lowers(old.MessageTTL, next.MessageTTL):
