@@ -38,10 +38,7 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 		g.passSuspects(func() { g.assign(now, budget) })
 	}
 
-	if len(g.ready) == 0 {
-		g.round = round{} // later records are spread one by one again
-	}
-
+	g.endRoundIfDrained()
 	g.noteCaughtUp()
 	return g.outs, g.hasReadyConsumer() && len(g.ready) > 0
 }
@@ -126,7 +123,7 @@ func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 	c := g.rings[0]
 	n := min(most, c.credit)
 	if c.next != c && !c.batch {
-		n = min(n, g.turn(w))
+		n = min(n, g.turn(w, c))
 	}
 
 	given, paused = g.giveThrottled(w, c, n, now)

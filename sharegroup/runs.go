@@ -1,5 +1,7 @@
 package sharegroup
 
+import "slices"
+
 // Adjacent records are read, acknowledged and logged as one range, which costs much less than one range for each. While
 // many records wait, consumers with Options.Runs therefore take their turns in rounds: in a round, each consumer gets the
 // same number of adjacent records, as far as its credit allows. Their shares are thus the same as with one record per
@@ -8,6 +10,10 @@ package sharegroup
 // minRun is the least number of waiting records for each consumer at which a round begins.
 const minRun = 8
 
+// runsPerCredit is the number of runs that a consumer's credit must last for. A consumer that spent all of it on one run
+// would miss its turns until it has more.
+const runsPerCredit = 4
+
 // round is the state of a round of runs. The zero value means that there is none.
 type round struct {
 	run   int // records for each consumer
@@ -15,8 +21,8 @@ type round struct {
 	left  int // records of the current turn
 }
 
-// turn returns how many records of w the next consumer may get before another has its turn.
-func (g *Group) turn(w *Window) int {
+// turn returns how many records of w the next consumer, c, may get before another has its turn.
+func (g *Group) turn(w *Window, c *consumer) int {
 	r := &g.round
 	if r.left == 0 && r.turns == 0 {
 		if g.takeRuns < g.consumers || g.consumers == 0 {
@@ -26,7 +32,8 @@ func (g *Group) turn(w *Window) int {
 		if share < minRun {
 			return 1
 		}
-		*r = round{run: int(min(share, quantum)), turns: g.consumers}
+		run := min(int(min(share, quantum)), max(c.credit/runsPerCredit, 1))
+		*r = round{run: run, turns: g.consumers}
 	}
 
 	if r.left == 0 {
@@ -34,6 +41,15 @@ func (g *Group) turn(w *Window) int {
 		r.left = r.run
 	}
 	return r.left
+}
+
+// endRoundIfDrained lets later records be spread one by one again. Records that wait for the delivery mark keep the round
+// going, because the consumers that have not had their turn would otherwise lose it.
+func (g *Group) endRoundIfDrained() {
+	hasUnread := func(w *Window) bool { return w != nil && w.inFlight != nil && w.inFlight.unread() > 0 }
+	if g.round != (round{}) && len(g.ready) == 0 && !slices.ContainsFunc(g.windows, hasUnread) {
+		g.round = round{}
+	}
 }
 
 // took notes that the current consumer has got n records, and reports whether its turn is over. canGoOn says whether it

@@ -44,6 +44,38 @@ func TestRunsKeepTheSharesEqual(t *testing.T) {
 	}
 }
 
+func TestRunsKeepTheSharesEqualWhileRecordsWaitForTheMark(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	for range 300 {
+		consumers, end, readAhead := 2+random.IntN(9), random.IntN(3000), 1+random.IntN(200)
+		g, w := newGroup(t, Policy{ReadAhead: readAhead}, int64(end))
+		var ids []ConsumerID
+		for range consumers {
+			ids = append(ids, join(t, g, Options{Runs: true}, end))
+		}
+
+		records := map[ConsumerID]int{}
+		for steps := 0; w.InFlight() < end && steps <= 2*end; steps++ {
+			pumpShares(g, 256, records, map[ConsumerID]int{})
+			commitMarks(w)
+		}
+
+		for _, id := range ids {
+			if extra := records[id] - end/consumers; extra != 0 && extra != 1 {
+				t.Fatalf("%d records, a read-ahead of %d: got the shares %v, want equal ones", end, readAhead, records)
+			}
+		}
+	}
+}
+
+func TestRunLeavesCreditForLaterTurns(t *testing.T) {
+	g, _ := newGroup(t, Policy{}, 1000)
+	join(t, g, Options{Runs: true}, 8)
+	join(t, g, Options{Runs: true}, 8)
+
+	wantPump(t, g, 4, true, "0 1 ", "2 3 ")
+}
+
 func TestFewRecordsAlternateDespiteRuns(t *testing.T) {
 	g, _ := newGroup(t, Policy{}, 6)
 	join(t, g, Options{Runs: true}, 10)
