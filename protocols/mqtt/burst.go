@@ -14,7 +14,7 @@ const deferredBytes = 48 << 10
 
 // unlockInBurst is unlock for a caller that has appended a message of a burst, which may be nil.
 func (s *sender) unlockInBurst(b *kernel.Burst) {
-	isSmall := len(s.buf) < deferredBytes && s.payloadBytes == 0
+	isSmall := len(s.buf) < min(deferredBytes, s.bufferBytes/2) && s.payloadBytes == 0
 	if b == nil || !s.idle || !isSmall || s.memory.poll {
 		s.unlock()
 		return

@@ -38,6 +38,23 @@ func TestDelayedTopicReachesSubscribersAndQueues(t *testing.T) {
 	}
 }
 
+func TestDelayOfZeroLosesItsPrefixToo(t *testing.T) {
+	t.Parallel()
+	for _, version := range []byte{wire.V311, wire.V5} {
+		topic := harness.Name("lamp")
+		device, publisher := dialMQTT(t, shared, version), dialMQTT(t, shared, version)
+		device.Subscribe(wire.Filter{Name: topic, QoS: 1})
+
+		for qos := range byte(2) {
+			sendFrame(publisher, wire.Frame{Topic: []byte("$delayed/0/" + topic), QoS: qos, ID: uint16(qos), Payload: []byte("off")})
+		}
+
+		for _, m := range device.WantMessages(true, "off", "off") {
+			want(t, "topic", string(m.Topic), topic)
+		}
+	}
+}
+
 func TestDelayedTopicWorksOverHTTP(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("lamp")
