@@ -68,9 +68,10 @@ type Client struct {
 	// confirmWait is how long acks collect before the leader is asked whether they are committed.
 	confirmWait time.Duration
 
-	largeBytes   atomic.Int64        // see largeAppend
-	readingBytes *semaphore.Weighted // see maxReadingBytes
-	deliveries   struct{ fromReplica, fromLeader atomic.Uint64 }
+	largeBytes    atomic.Int64        // see largeAppend
+	readingBytes  *semaphore.Weighted // see maxReadingBytes
+	fetchingBytes *semaphore.Weighted // see maxFetchingBytes
+	deliveries    struct{ fromReplica, fromLeader atomic.Uint64 }
 
 	consumers topicConsumers
 	followed  atomic.Pointer[catalog.State] // the latest state that followTopics has handled
@@ -90,7 +91,8 @@ func New(cfg Config) *Client {
 		confirmWait: confirmInterval,
 		groups:      make(map[kernel.Location]*group),
 
-		readingBytes: semaphore.NewWeighted(maxReadingBytes),
+		readingBytes:  semaphore.NewWeighted(maxReadingBytes),
+		fetchingBytes: semaphore.NewWeighted(maxFetchingBytes),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	if cfg.View != nil {

@@ -236,6 +236,8 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	case r.Call == nil:
 	case r.GetBodies() != nil:
 		c.sendBodies(r.GetBodies())
+	case r.GetRecords() != nil:
+		go c.sendRecords(r)
 	case r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS:
 		go func() {
 			c.reply(r, &datagrouppb.ConsumerReply{Error: kernelpb.NewError(c.server.group.SyncAcks(c.ctx))})

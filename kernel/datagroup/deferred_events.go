@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 )
 
@@ -13,15 +14,18 @@ import (
 
 // deferredEvents are the events that wait for the goroutine of one consumer. consumerStream.mu guards them.
 type deferredEvents struct {
-	events []deferredEvent
+	events []*deferredEvent
 	// hurry ends the goroutine's waits, so that it returns what it cannot deliver at once. It is nil without a goroutine.
 	hurry context.CancelFunc
+	// skipReplica ends only its waits for the replica.
+	skipReplica context.CancelFunc
 }
 
 type deferredEvent struct {
 	*datagrouppb.ConsumerEvent
 	onReply func(*datagrouppb.ConsumerReply) // may be nil
 	arrived time.Time
+	fetched []kernel.View // the referenced records, if the leader has sent them; only the goroutine uses it
 }
 
 // deferEvent queues an event for the consumer's goroutine if it has or needs one, and reports whether it did. The caller holds
@@ -34,24 +38,25 @@ func (c *remoteConsumer) deferEvent(e *datagrouppb.ConsumerEvent, onReply func(*
 		}
 
 		ctx, cancel := context.WithCancel(context.Background())
-		d.hurry = cancel
-		s.deferring.Go(func() { c.handleDeferred(ctx) })
+		patient, skipReplica := context.WithCancel(ctx)
+		d.hurry, d.skipReplica = cancel, skipReplica
+		s.deferring.Go(func() { c.handleDeferred(ctx, patient) })
 	}
 
-	d.events = append(d.events, deferredEvent{e, onReply, time.Now()})
+	d.events = append(d.events, &deferredEvent{ConsumerEvent: e, onReply: onReply, arrived: time.Now()})
 	s.deferredBytes += bodyBytes(e)
 
 	// The stream's flow control no longer covers bodies that wait here.
 	if bodyBytes(e) > 0 && s.deferredBytes > outboxBytes {
-		d.hurry()
+		d.skipReplica()
 	}
 	return true
 }
 
 func bodyBytes(e *datagrouppb.ConsumerEvent) int { return eventSize(e) - entryOverhead }
 
-// handleDeferred is the goroutine of a consumer.
-func (c *remoteConsumer) handleDeferred(ctx context.Context) {
+// handleDeferred is the goroutine of a consumer. hurry ends ctx, and skipReplica ends patient.
+func (c *remoteConsumer) handleDeferred(ctx, patient context.Context) {
 	s := c.stream
 	var decoded decodedDeliveries
 	var failed bool
@@ -67,7 +72,7 @@ func (c *remoteConsumer) handleDeferred(ctx context.Context) {
 		case e.onReply != nil:
 			e.onReply(e.GetReply())
 		case hasReferences(e.GetDeliveries()):
-			err = c.deliverReferences(ctx, e.GetDeliveries(), e.arrived)
+			err = c.deliverReferences(ctx, patient, e)
 		default:
 			err = c.handle(e.ConsumerEvent, &decoded)
 		}
@@ -81,7 +86,7 @@ func (c *remoteConsumer) handleDeferred(ctx context.Context) {
 }
 
 // nextDeferred takes the next event. If there is none, the caller must end.
-func (c *remoteConsumer) nextDeferred() (e deferredEvent, ok bool) {
+func (c *remoteConsumer) nextDeferred() (e *deferredEvent, ok bool) {
 	s, d := c.stream, &c.deferred
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,11 +94,11 @@ func (c *remoteConsumer) nextDeferred() (e deferredEvent, ok bool) {
 	if len(d.events) == 0 {
 		d.hurry()
 		*d = deferredEvents{}
-		return e, false
+		return nil, false
 	}
 
 	e = d.events[0]
-	d.events[0] = deferredEvent{}
+	d.events[0] = nil
 	d.events = d.events[1:]
 	s.deferredBytes -= bodyBytes(e.ConsumerEvent)
 	return e, true

@@ -15,8 +15,8 @@ import (
 // or cannot read a record, must not delay its consumers. Two rules see to that:
 //
 //   - The node measures whether its replica keeps up, also while it gets bodies, and wants references only while it does.
-//   - If the records of a delivery are not read in time, the node returns them as it does those that it has no credit for.
-//     That counts no failure and keeps their order. It then wants the bodies of that topic for a while.
+//   - If the records of a delivery are not read in time, the node fetches them from the leader; see fetch_records.go. It then
+//     wants the bodies of that topic for a while.
 
 const (
 	// A late sample raises the lateness by one, and a timely one lowers it. The replica stops keeping up at tooLate, and
@@ -28,7 +28,7 @@ const (
 	replicaPatience   = 100 * time.Millisecond
 	patientTolerances = 4
 
-	// readPatience limits the wait for memory and for the disk once the replica has the records.
+	// readPatience limits the wait for the disk once the replica has the records.
 	readPatience = time.Second
 	// A read is slow if it takes longer than the tolerance and its bytes at slowReadRate, in bytes per second. After
 	// maxSlowReads in a row, the leader's disk is the better one.
@@ -127,35 +127,55 @@ func (s *consumerStream) wantBodies(topic kernel.TopicID) {
 	s.start(&datagrouppb.ConsumerRequest{Call: &datagrouppb.ConsumerRequest_Bodies{Bodies: wanted}}, nil)
 }
 
-// deliverReferences reads and delivers the records that msg names, or returns them to the leader. It may block until ctx ends.
-// arrived is when the node received msg.
-func (c *remoteConsumer) deliverReferences(ctx context.Context, msg *datagrouppb.Deliveries, arrived time.Time) error {
+// deliverReferences delivers the records that an event names. It waits for this node's replica until patient ends, and for the
+// leader until ctx ends. If neither has given the records by then, it returns them to the leader.
+func (c *remoteConsumer) deliverReferences(ctx, patient context.Context, e *deferredEvent) error {
 	// Nothing is reused, because a read that has timed out may still write to the views.
 	var decoded decodedDeliveries
-	batch, err := decoded.decodeReferences(msg)
+	batch, err := decoded.decodeReferences(e.GetDeliveries())
 	if err != nil {
 		return err
 	}
-	if c.room(len(batch)) == 0 {
-		c.deliverFirst(batch, 0)
-		return nil
-	}
 
 	s := c.stream
-	release, err := c.readOwn(ctx, msg, &decoded, arrived)
-	if err != nil {
-		if c.room(len(batch)) > 0 { // otherwise the consumer has ended the wait
-			s.group.client.cfg.Logger.Debug().Err(err).Stringer("location", s.group.loc).
-				Msg("failed to read a delivery from this node's replica; asking the leader for its records")
-			s.wantBodies(c.topic)
+	client := s.group.client
+	if e.fetched == nil && c.room(len(batch)) > 0 {
+		release, err := c.readOwn(patient, e.GetDeliveries(), &decoded, e.arrived)
+		if err == nil {
+			defer release()
+			client.deliveries.fromReplica.Add(uint64(c.deliver(batch)))
+			return nil
 		}
+
+		if ctx.Err() == nil {
+			s.wantBodies(c.topic)
+			fetchErr := c.fetch(ctx, e)
+			client.cfg.Logger.Debug().Err(err).AnErr("fetch_error", fetchErr).Stringer("location", s.group.loc).
+				Msg("failed to read a delivery from this node's replica; asked the leader for its records")
+		}
+	}
+
+	if e.fetched == nil {
 		c.deliverFirst(batch, 0)
 		return nil
 	}
-
-	defer release()
-	s.group.client.deliveries.fromReplica.Add(uint64(c.deliver(batch)))
+	for i := range batch {
+		batch[i].Record = &e.fetched[i]
+	}
+	client.deliveries.fromLeader.Add(uint64(c.deliver(batch)))
 	return nil
+}
+
+// storedAt returns where the consumer's topic has the records of a batch.
+func (c *remoteConsumer) storedAt(batch []kernel.Delivery) []kernel.RecordID {
+	records := make([]kernel.RecordID, len(batch))
+	for i, d := range batch {
+		records[i].Offset = d.Offset
+		if !c.isInbox { // the partition of its deliveries is the number of a subscription
+			records[i].Partition = d.Partition
+		}
+	}
+	return records
 }
 
 // readOwn fills the views of some deliveries from this node's replica. After a success, the caller must call release once it no
@@ -172,27 +192,24 @@ func (c *remoteConsumer) readOwn(
 		return nil, errNoReplica
 	}
 
-	records := make([]kernel.RecordID, len(decoded.batch))
-	for i, d := range decoded.batch {
-		records[i].Offset = d.Offset
-		if !c.isInbox { // the partition of its deliveries is the number of a subscription
-			records[i].Partition = d.Partition
-		}
-	}
-
+	records := c.storedAt(decoded.batch)
 	awaiting, cancel := context.WithDeadline(ctx, arrived.Add(replicaPatience+patientTolerances*toleranceOf(msg)))
 	defer cancel()
 	if err := replica.AwaitRecords(awaiting, c.topic, records); err != nil {
 		return nil, err
 	}
 
-	reading, cancel := context.WithTimeout(ctx, readPatience)
+	// Reads that hang keep their memory, so this wait is short.
+	reserving, cancel := context.WithTimeout(ctx, replicaPatience)
 	defer cancel()
 	memory, weight := s.group.client.readingBytes, int64(min(msg.ReferencedBytes, maxReadingBytes))
-	if err := memory.Acquire(reading, weight); err != nil {
+	if err := memory.Acquire(reserving, weight); err != nil {
 		return nil, err
 	}
 	release = func() { memory.Release(weight) }
+
+	reading, cancel := context.WithTimeout(ctx, readPatience)
+	defer cancel()
 
 	// The read has a goroutine of its own, because nothing can interrupt a disk that hangs.
 	began := time.Now()

@@ -50,6 +50,11 @@ func (g *group) replica(recoveryEpoch uint32) Replica {
 	return replica
 }
 
+// replica returns the leader's replica, or nil.
+func (c *consumerServer) replica() Replica {
+	return c.server.client.group(c.server.location).replica(c.server.link.recoveryEpoch)
+}
+
 // payloadBytes returns the size of a record's key and value, which is the same on every replica.
 func payloadBytes(v *kernel.View) int { return len(v.Key) + len(v.Value) }
 
@@ -64,7 +69,7 @@ func (served *servedConsumer) encode(batch []kernel.Delivery) *datagrouppb.Deliv
 	}
 
 	c := served.stream
-	replica := c.server.client.group(c.server.location).replica(c.server.link.recoveryEpoch)
+	replica := c.replica()
 	if replica == nil {
 		return encodeDeliveries(batch)
 	}

@@ -99,7 +99,15 @@ func replicatedQueue(t *testing.T) (*testQueue, *faultyReplica) {
 	for _, n := range c.nodes {
 		n.cfg.Replica = func(uint32) Replica { return replica }
 	}
+	c.nodes[1].cfg.Replica = func(uint32) Replica { return leaderReplica{replica} }
 	return q, replica
+}
+
+// leaderReplica can read what a faultyReplica cannot.
+type leaderReplica struct{ *faultyReplica }
+
+func (r leaderReplica) ReadRecords(topic kernel.TopicID, records []kernel.RecordID, views []kernel.View) error {
+	return r.Replica.ReadRecords(topic, records, views)
 }
 
 // joinTopic joins through node 0.
@@ -189,15 +197,34 @@ func TestRecordsThatTheReplicaCannotGiveComeFromTheLeader(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			q, replica := replicatedQueue(t)
 			fault(replica)
-			q.fill(3, minReferenced)
+			q.fill(1, minReferenced)
 
-			c := q.joinTopic(kernel.ConsumerOptions{})
+			c := q.joinTopic(kernel.ConsumerOptions{Priority: 1})
 			c.Credit(3)
+			q.awaitCounts(0, 1)
+			idle := q.join(1, kernel.ConsumerOptions{}) // it would get a record that returns to the queue
+			idle.Credit(3)
+			q.fill(1, minReferenced)
+			q.fill(1, minReferenced)
+
 			c.expect(0, 1, 2)
 			c.wantFirstDeliveries(minReferenced)
-			q.awaitSources(0, 3)
+			idle.expect()
 		})
 	}
+}
+
+func TestRecordsThatNoReplicaCanGiveAreDeliveredAgain(t *testing.T) {
+	q, replica := replicatedQueue(t)
+	q.nodes[1].cfg.Replica = func(uint32) Replica { return replica }
+	replica.readError = errors.New("unreadable")
+	q.fill(3, minReferenced)
+
+	c := q.joinTopic(kernel.ConsumerOptions{})
+	c.Credit(3)
+	c.expect(0, 1, 2)
+	c.wantFirstDeliveries(minReferenced)
+	q.awaitSources(0, 3)
 }
 
 func TestConsumerLeavesWithoutWaitingForTheReplica(t *testing.T) {

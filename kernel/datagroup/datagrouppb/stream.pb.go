@@ -138,7 +138,7 @@ func (x QoS2Call_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QoS2Call_Kind.Descriptor instead.
 func (QoS2Call_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14, 0}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15, 0}
 }
 
 type AwaitRejoinsRequest struct {
@@ -936,7 +936,7 @@ func (x *ConsumerRequests) GetReplicaKeepsUp() bool {
 // ConsumerRequest applies its acks, QoS 2 calls and credit, and then starts its call.
 type ConsumerRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync, sync_acks, paused and bodies
+	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync, sync_acks, paused, bodies and records
 	Acks     []*ConsumerAck         `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
 	Qos2     []*QoS2Call            `protobuf:"bytes,3,rep,name=qos2,proto3" json:"qos2,omitempty"`
 	Credit   int64                  `protobuf:"zigzag64,4,opt,name=credit,proto3" json:"credit,omitempty"`
@@ -953,6 +953,7 @@ type ConsumerRequest struct {
 	//	*ConsumerRequest_Action
 	//	*ConsumerRequest_Recall
 	//	*ConsumerRequest_Bodies
+	//	*ConsumerRequest_Records
 	Call          isConsumerRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1116,6 +1117,15 @@ func (x *ConsumerRequest) GetBodies() *BodiesWanted {
 	return nil
 }
 
+func (x *ConsumerRequest) GetRecords() *RecordsWanted {
+	if x != nil {
+		if x, ok := x.Call.(*ConsumerRequest_Records); ok {
+			return x.Records
+		}
+	}
+	return nil
+}
+
 type isConsumerRequest_Call interface {
 	isConsumerRequest_Call()
 }
@@ -1153,6 +1163,10 @@ type ConsumerRequest_Bodies struct {
 	Bodies *BodiesWanted `protobuf:"bytes,16,opt,name=bodies,proto3,oneof"` // since cluster version 3
 }
 
+type ConsumerRequest_Records struct {
+	Records *RecordsWanted `protobuf:"bytes,17,opt,name=records,proto3,oneof"` // since cluster version 3
+}
+
 func (*ConsumerRequest_Join) isConsumerRequest_Call() {}
 
 func (*ConsumerRequest_Acquire) isConsumerRequest_Call() {}
@@ -1168,6 +1182,8 @@ func (*ConsumerRequest_Action) isConsumerRequest_Call() {}
 func (*ConsumerRequest_Recall) isConsumerRequest_Call() {}
 
 func (*ConsumerRequest_Bodies) isConsumerRequest_Call() {}
+
+func (*ConsumerRequest_Records) isConsumerRequest_Call() {}
 
 // BodiesWanted says that the client cannot use references to the records of a topic for a while.
 type BodiesWanted struct {
@@ -1222,6 +1238,67 @@ func (x *BodiesWanted) GetMillis() uint32 {
 	return 0
 }
 
+// RecordsWanted asks for records that the client has got references to. The reply's deliveries have them in this order.
+type RecordsWanted struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Records       *RecordIDs             `protobuf:"bytes,2,opt,name=records,proto3" json:"records,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // as the references have stated
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordsWanted) Reset() {
+	*x = RecordsWanted{}
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordsWanted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordsWanted) ProtoMessage() {}
+
+func (x *RecordsWanted) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordsWanted.ProtoReflect.Descriptor instead.
+func (*RecordsWanted) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RecordsWanted) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *RecordsWanted) GetRecords() *RecordIDs {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *RecordsWanted) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type ConsumerAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       uint32                 `protobuf:"varint,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
@@ -1235,7 +1312,7 @@ type ConsumerAck struct {
 
 func (x *ConsumerAck) Reset() {
 	*x = ConsumerAck{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1324,7 @@ func (x *ConsumerAck) String() string {
 func (*ConsumerAck) ProtoMessage() {}
 
 func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1337,7 @@ func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAck.ProtoReflect.Descriptor instead.
 func (*ConsumerAck) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConsumerAck) GetOutcome() uint32 {
@@ -1307,7 +1384,7 @@ type ConsumerAcks struct {
 
 func (x *ConsumerAcks) Reset() {
 	*x = ConsumerAcks{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1319,7 +1396,7 @@ func (x *ConsumerAcks) String() string {
 func (*ConsumerAcks) ProtoMessage() {}
 
 func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1332,7 +1409,7 @@ func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAcks.ProtoReflect.Descriptor instead.
 func (*ConsumerAcks) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConsumerAcks) GetAcks() []*ConsumerAck {
@@ -1355,7 +1432,7 @@ type QoS2Call struct {
 
 func (x *QoS2Call) Reset() {
 	*x = QoS2Call{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1444,7 @@ func (x *QoS2Call) String() string {
 func (*QoS2Call) ProtoMessage() {}
 
 func (x *QoS2Call) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1457,7 @@ func (x *QoS2Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QoS2Call.ProtoReflect.Descriptor instead.
 func (*QoS2Call) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QoS2Call) GetKind() QoS2Call_Kind {
@@ -1428,7 +1505,7 @@ type RecordIDs struct {
 
 func (x *RecordIDs) Reset() {
 	*x = RecordIDs{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1517,7 @@ func (x *RecordIDs) String() string {
 func (*RecordIDs) ProtoMessage() {}
 
 func (x *RecordIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1530,7 @@ func (x *RecordIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordIDs.ProtoReflect.Descriptor instead.
 func (*RecordIDs) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RecordIDs) GetPartitions() []int32 {
@@ -1503,7 +1580,7 @@ type ConsumerJoin struct {
 
 func (x *ConsumerJoin) Reset() {
 	*x = ConsumerJoin{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1592,7 @@ func (x *ConsumerJoin) String() string {
 func (*ConsumerJoin) ProtoMessage() {}
 
 func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1605,7 @@ func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerJoin.ProtoReflect.Descriptor instead.
 func (*ConsumerJoin) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsumerJoin) GetTopic() []byte {
@@ -1718,7 +1795,7 @@ type ConsumerReplay struct {
 
 func (x *ConsumerReplay) Reset() {
 	*x = ConsumerReplay{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1807,7 @@ func (x *ConsumerReplay) String() string {
 func (*ConsumerReplay) ProtoMessage() {}
 
 func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1743,7 +1820,7 @@ func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerReplay.ProtoReflect.Descriptor instead.
 func (*ConsumerReplay) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ConsumerReplay) GetFrom() *kernelpb.Position {
@@ -1785,7 +1862,7 @@ type ConsumerEvents struct {
 
 func (x *ConsumerEvents) Reset() {
 	*x = ConsumerEvents{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +1874,7 @@ func (x *ConsumerEvents) String() string {
 func (*ConsumerEvents) ProtoMessage() {}
 
 func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +1887,7 @@ func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEvents.ProtoReflect.Descriptor instead.
 func (*ConsumerEvents) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{18}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConsumerEvents) GetEvents() []*ConsumerEvent {
@@ -1855,7 +1932,7 @@ type ConsumerEvent struct {
 
 func (x *ConsumerEvent) Reset() {
 	*x = ConsumerEvent{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1944,7 @@ func (x *ConsumerEvent) String() string {
 func (*ConsumerEvent) ProtoMessage() {}
 
 func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1957,7 @@ func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEvent.ProtoReflect.Descriptor instead.
 func (*ConsumerEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConsumerEvent) GetConsumer() uint64 {
@@ -2051,7 +2128,7 @@ type ConsumerReply struct {
 
 func (x *ConsumerReply) Reset() {
 	*x = ConsumerReply{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2140,7 @@ func (x *ConsumerReply) String() string {
 func (*ConsumerReply) ProtoMessage() {}
 
 func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2153,7 @@ func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerReply.ProtoReflect.Descriptor instead.
 func (*ConsumerReply) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConsumerReply) GetCallId() uint64 {
@@ -2150,7 +2227,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2162,7 +2239,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2175,7 +2252,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Deliveries) GetRecords() []byte {
@@ -2252,7 +2329,7 @@ type QoS2Outcome struct {
 
 func (x *QoS2Outcome) Reset() {
 	*x = QoS2Outcome{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2341,7 @@ func (x *QoS2Outcome) String() string {
 func (*QoS2Outcome) ProtoMessage() {}
 
 func (x *QoS2Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2354,7 @@ func (x *QoS2Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QoS2Outcome.ProtoReflect.Descriptor instead.
 func (*QoS2Outcome) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *QoS2Outcome) GetKind() QoS2Call_Kind {
@@ -2371,7 +2448,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\aprocess\x18\x02 \x01(\rR\aprocess\x12>\n" +
 	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\x12\x16\n" +
 	"\x06stream\x18\x04 \x01(\x04R\x06stream\x12(\n" +
-	"\x10replica_keeps_up\x18\x05 \x01(\bR\x0ereplicaKeepsUp\"\xbe\x05\n" +
+	"\x10replica_keeps_up\x18\x05 \x01(\bR\x0ereplicaKeepsUp\"\xfc\x05\n" +
 	"\x0fConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x122\n" +
 	"\x04acks\x18\x02 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\x12/\n" +
@@ -2388,12 +2465,17 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x04read\x18\v \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\x04read\x12;\n" +
 	"\x06action\x18\f \x01(\x0e2!.trivium.datagroup.ConsumerActionH\x00R\x06action\x12/\n" +
 	"\x06recall\x18\r \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x06recall\x129\n" +
-	"\x06bodies\x18\x10 \x01(\v2\x1f.trivium.datagroup.BodiesWantedH\x00R\x06bodiesB\x06\n" +
+	"\x06bodies\x18\x10 \x01(\v2\x1f.trivium.datagroup.BodiesWantedH\x00R\x06bodies\x12<\n" +
+	"\arecords\x18\x11 \x01(\v2 .trivium.datagroup.RecordsWantedH\x00R\arecordsB\x06\n" +
 	"\x04callB\v\n" +
 	"\t_capacity\"<\n" +
 	"\fBodiesWanted\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x16\n" +
-	"\x06millis\x18\x02 \x01(\rR\x06millis\"\x81\x01\n" +
+	"\x06millis\x18\x02 \x01(\rR\x06millis\"s\n" +
+	"\rRecordsWanted\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x126\n" +
+	"\arecords\x18\x02 \x01(\v2\x1c.trivium.datagroup.RecordIDsR\arecords\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\x81\x01\n" +
 	"\vConsumerAck\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
@@ -2534,7 +2616,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP() []byte {
 }
 
 var file_kernel_datagroup_datagrouppb_stream_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
 	(ConsumerAction)(0),         // 0: trivium.datagroup.ConsumerAction
 	(QoS2Call_Kind)(0),          // 1: trivium.datagroup.QoS2Call.Kind
@@ -2550,20 +2632,21 @@ var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
 	(*ConsumerRequests)(nil),    // 11: trivium.datagroup.ConsumerRequests
 	(*ConsumerRequest)(nil),     // 12: trivium.datagroup.ConsumerRequest
 	(*BodiesWanted)(nil),        // 13: trivium.datagroup.BodiesWanted
-	(*ConsumerAck)(nil),         // 14: trivium.datagroup.ConsumerAck
-	(*ConsumerAcks)(nil),        // 15: trivium.datagroup.ConsumerAcks
-	(*QoS2Call)(nil),            // 16: trivium.datagroup.QoS2Call
-	(*RecordIDs)(nil),           // 17: trivium.datagroup.RecordIDs
-	(*ConsumerJoin)(nil),        // 18: trivium.datagroup.ConsumerJoin
-	(*ConsumerReplay)(nil),      // 19: trivium.datagroup.ConsumerReplay
-	(*ConsumerEvents)(nil),      // 20: trivium.datagroup.ConsumerEvents
-	(*ConsumerEvent)(nil),       // 21: trivium.datagroup.ConsumerEvent
-	(*ConsumerReply)(nil),       // 22: trivium.datagroup.ConsumerReply
-	(*Deliveries)(nil),          // 23: trivium.datagroup.Deliveries
-	(*QoS2Outcome)(nil),         // 24: trivium.datagroup.QoS2Outcome
-	(*kernelpb.Error)(nil),      // 25: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),      // 26: trivium.kernel.Empty
-	(*kernelpb.Position)(nil),   // 27: trivium.kernel.Position
+	(*RecordsWanted)(nil),       // 14: trivium.datagroup.RecordsWanted
+	(*ConsumerAck)(nil),         // 15: trivium.datagroup.ConsumerAck
+	(*ConsumerAcks)(nil),        // 16: trivium.datagroup.ConsumerAcks
+	(*QoS2Call)(nil),            // 17: trivium.datagroup.QoS2Call
+	(*RecordIDs)(nil),           // 18: trivium.datagroup.RecordIDs
+	(*ConsumerJoin)(nil),        // 19: trivium.datagroup.ConsumerJoin
+	(*ConsumerReplay)(nil),      // 20: trivium.datagroup.ConsumerReplay
+	(*ConsumerEvents)(nil),      // 21: trivium.datagroup.ConsumerEvents
+	(*ConsumerEvent)(nil),       // 22: trivium.datagroup.ConsumerEvent
+	(*ConsumerReply)(nil),       // 23: trivium.datagroup.ConsumerReply
+	(*Deliveries)(nil),          // 24: trivium.datagroup.Deliveries
+	(*QoS2Outcome)(nil),         // 25: trivium.datagroup.QoS2Outcome
+	(*kernelpb.Error)(nil),      // 26: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),      // 27: trivium.kernel.Empty
+	(*kernelpb.Position)(nil),   // 28: trivium.kernel.Position
 }
 var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
 	5,  // 0: trivium.datagroup.AppendBatch.appends:type_name -> trivium.datagroup.Append
@@ -2572,44 +2655,46 @@ var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
 	7,  // 3: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
 	8,  // 4: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
 	10, // 5: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
-	25, // 6: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
+	26, // 6: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
 	12, // 7: trivium.datagroup.ConsumerRequests.requests:type_name -> trivium.datagroup.ConsumerRequest
-	14, // 8: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
-	16, // 9: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
-	18, // 10: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
-	15, // 11: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
-	17, // 12: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
-	17, // 13: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
+	15, // 8: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
+	17, // 9: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
+	19, // 10: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
+	16, // 11: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
+	18, // 12: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
+	18, // 13: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
 	0,  // 14: trivium.datagroup.ConsumerRequest.action:type_name -> trivium.datagroup.ConsumerAction
-	26, // 15: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
+	27, // 15: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
 	13, // 16: trivium.datagroup.ConsumerRequest.bodies:type_name -> trivium.datagroup.BodiesWanted
-	14, // 17: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
-	1,  // 18: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	17, // 19: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
-	19, // 20: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
-	27, // 21: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
-	21, // 22: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
-	22, // 23: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
-	23, // 24: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
-	25, // 25: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
-	24, // 26: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
-	17, // 27: trivium.datagroup.ConsumerEvent.overdue:type_name -> trivium.datagroup.RecordIDs
-	25, // 28: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
-	23, // 29: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
-	17, // 30: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
-	1,  // 31: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	25, // 32: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
-	3,  // 33: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
-	11, // 34: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
-	2,  // 35: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
-	9,  // 36: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
-	20, // 37: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
-	26, // 38: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
-	36, // [36:39] is the sub-list for method output_type
-	33, // [33:36] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	14, // 17: trivium.datagroup.ConsumerRequest.records:type_name -> trivium.datagroup.RecordsWanted
+	18, // 18: trivium.datagroup.RecordsWanted.records:type_name -> trivium.datagroup.RecordIDs
+	15, // 19: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
+	1,  // 20: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	18, // 21: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
+	20, // 22: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
+	28, // 23: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
+	22, // 24: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
+	23, // 25: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
+	24, // 26: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
+	26, // 27: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
+	25, // 28: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
+	18, // 29: trivium.datagroup.ConsumerEvent.overdue:type_name -> trivium.datagroup.RecordIDs
+	26, // 30: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
+	24, // 31: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
+	18, // 32: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
+	1,  // 33: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	26, // 34: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
+	3,  // 35: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
+	11, // 36: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
+	2,  // 37: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
+	9,  // 38: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
+	21, // 39: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
+	27, // 40: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
+	38, // [38:41] is the sub-list for method output_type
+	35, // [35:38] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_datagrouppb_stream_proto_init() }
@@ -2627,8 +2712,9 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 		(*ConsumerRequest_Action)(nil),
 		(*ConsumerRequest_Recall)(nil),
 		(*ConsumerRequest_Bodies)(nil),
+		(*ConsumerRequest_Records)(nil),
 	}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19].OneofWrappers = []any{
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20].OneofWrappers = []any{
 		(*ConsumerEvent_Reply)(nil),
 		(*ConsumerEvent_Deliveries)(nil),
 		(*ConsumerEvent_Ended)(nil),
@@ -2645,7 +2731,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_datagrouppb_stream_proto_rawDesc), len(file_kernel_datagroup_datagrouppb_stream_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
