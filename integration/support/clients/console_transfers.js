@@ -136,6 +136,33 @@ async function rewindGivesItsNumber(page) {
   await submit("Rewind", {}, "Moved done, and brought back 131 messages.");
 }
 
+async function lowerLimitsNameWhoLoses(page) {
+  const { button, visit, fill: type, dialog, cancel } = formSteps(page);
+  await api("PUT", "topics/%2F/readings", { partitions: 1 });
+  await fill("capped", 40, undefined, deadLettersTo("capped.dead"));
+  const [producer, admin] = [kafka.producer({ createPartitioner: () => () => 0 }), kafka.admin()];
+  await Promise.all([producer.connect(), admin.connect()]);
+  await producer.send({ topic: "readings", messages: Array.from({ length: 10 }, () => ({ value: "m" })) });
+  await admin.setOffsets({ groupId: "reports", topic: "readings", partitions: [{ partition: 0, offset: "4" }] });
+  await Promise.all([producer.disconnect(), admin.disconnect()]);
+
+  await visit("topics/%2F/readings");
+  await page.getByRole("link", { name: "Settings", exact: true }).click();
+  await button("Edit settings").click();
+  await type({ "retention.ms": "1ms" });
+  await button("Save", dialog).click();
+  await shows(dialog, "up to 6 that the Kafka group 'reports' has not read");
+  await screenshot(page, "retention");
+  await cancel();
+
+  await visit("policies");
+  await button("Create policy").click();
+  await type({ Name: "cap", Pattern: "^capped$", Definition: '{"max-length": 10}' });
+  await button("Save", dialog).click();
+  await shows(dialog, "would dead-letter 30 of 40 messages");
+  await cancel();
+}
+
 async function kafkaGroupLearnsWhatIsGone(page) {
   const { button, visit, fill: type, dialog, submit } = formSteps(page);
   await api("PUT", "topics/%2F/events", { partitions: 1 });
@@ -299,6 +326,7 @@ runSteps(connect, [
   replayThatLeavesMessagesOutIsNotOfferedAgain,
   redriveSaysWhereLettersGo,
   rewindGivesItsNumber,
+  lowerLimitsNameWhoLoses,
   kafkaGroupLearnsWhatIsGone,
   timesAreThoseOfTheArrival,
   matchesFollowTheirConsumers,
