@@ -133,6 +133,26 @@ func TestPublishToAMissingQueueFails(t *testing.T) {
 	s.expectPayloads("a b", "events")
 }
 
+func TestLoadChecksEachQueueThatItsLinesName(t *testing.T) {
+	s := start(t, "declared", "deleted")
+	s.run("", "queue", "delete", "deleted", "--yes")
+	lines := func(queues ...string) (text string) {
+		for _, queue := range queues {
+			text += fmt.Sprintf(`{"routing_key":%q,"payload":"a"}`+"\n", queue)
+		}
+		return text
+	}
+
+	s.run(lines("declared", "new", "declared", "new"), "pub", "--json", "")
+	s.expectPayloads("a a", "declared")
+	s.expectPayloads("a a", "new")
+
+	_, out, err := s.try(lines("new", "deleted"), "pub", "--json", "")
+	if err == nil || !strings.Contains(out, `line 2: queue "deleted" does not exist`) {
+		t.Errorf("got %q and the error %v, want a failure at line 2", out, err)
+	}
+}
+
 func TestLoadKeepsThePartitionsThatTheTargetHas(t *testing.T) {
 	const partitions = 4
 	s := start(t)
