@@ -184,6 +184,24 @@ func TestEditedFileUndoesNoChangeInACluster(t *testing.T) {
 	api.Expect(t, 404, "GET", "users/gone", nil)
 }
 
+func TestSkippedEntryDoesNotUndoTheRepairOfItsPolicy(t *testing.T) {
+	t.Parallel()
+	n := startWithFile(t, harness.Binary(t), `
+queues: [{name: jobs, vhost: /}]
+policies: [{name: cap, vhost: /, pattern: ^jobs$, definition: {max-length: 100}}]`)
+	publish(t, n.channel("/"), "", "jobs", 50)
+	n.restart("max-length: 100", "max-length: 5")
+	awaitProblem(t, n.API(), "queue 'jobs' in vhost '/' would drop 45 of 50 messages")
+
+	n.API().Must(t, "PUT", "policies/%2F/cap", `{"pattern": "^jobs$", "definition": {"max-length": 1000}}`)
+	n.trivium("queue purge jobs --yes")
+
+	for range 2 {
+		n.restart()
+		n.expectIn("policies/%2F/cap", `"max-length":1000}`)
+	}
+}
+
 func TestStartSkipsWhatWouldDiscardAndTriesItAgain(t *testing.T) {
 	t.Parallel()
 	n := startWithFile(t, harness.Binary(t), `

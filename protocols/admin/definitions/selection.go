@@ -304,8 +304,9 @@ func (s *selection) reducePoliciesAndParameters(f *File) {
 	// The copy for RabbitMQ of one of the trivium_policies must not take the place of a skipped original.
 	own := map[objectID]bool{}
 	selectsPolicy := func(id objectID, text []any) bool {
-		s.policies[id] = append(s.policies[id], s.next.digestOf(text...))
-		return s.selects(s.differs(text...), id.vhost, "")
+		part := s.next.digestOf(text...)
+		s.policies[id] = append(s.policies[id], part)
+		return s.selects(s.differs(text...) && !s.isOverruled(id, part), id.vhost, "")
 	}
 	f.OwnPolicies = keepEntries(f, "trivium_policies", f.OwnPolicies, func(v *policyEntry, text []any) bool {
 		id := objectID{v.kind(), v.VHost, v.Name}

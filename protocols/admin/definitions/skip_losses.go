@@ -50,6 +50,11 @@ func (s *selection) skip(p *Plan, lossOf func(objectID) string) bool {
 			// A queue has no part, because every import declares it. The zero digest marks the record as incomplete.
 			s.skipped = append(append(s.skipped, digest{}), s.policies[id]...)
 			p.warnings = slices.Insert(p.warnings, 0, id.problem(skippedForLoss+loss))
+			for _, part := range s.policies[id] {
+				wasSkipped, inFavourOf := s.skipParts(id, part)
+				s.next.parts[wasSkipped] = true
+				s.next.parts[inFavourOf] = true
+			}
 		}
 		return loss != ""
 	}
@@ -59,6 +64,20 @@ func (s *selection) skip(p *Plan, lossOf func(objectID) string) bool {
 		return isSkipped(objectID{queueKind, q.vhost, q.object.Name})
 	})
 	return len(p.policies)+len(p.queues) < before
+}
+
+// skipParts returns the two parts which record that a start has skipped the entry of a policy, and what the policy was then.
+func (s *selection) skipParts(id objectID, entry digest) (wasSkipped, inFavourOf digest) {
+	stored, _ := s.b.View.State().Policy(id.vhost, id.kind == operatorPolicyKind, id.name)
+	return s.next.digestOf("skipped", entry), s.next.digestOf("skipped", entry, stored)
+}
+
+// isOverruled reports whether an operator has changed a policy since a start skipped its entry. The entry then counts as
+// imported, because another try would undo that change.
+func (s *selection) isOverruled(id objectID, entry digest) bool {
+	wasSkipped, inFavourOf := s.skipParts(id, entry)
+	isRecorded := func(part digest) bool { return s.last.parts[part] || s.own[part] }
+	return isRecorded(wasSkipped) && !isRecorded(inFavourOf)
 }
 
 func policyID(p *kernel.Policy) objectID {
