@@ -108,6 +108,8 @@ func TestRecordToMessage(t *testing.T) {
 			"t q1 content-encoding=gzip reply-to=rpc message-id=7 timestamp=123 type=x app-id=y response:$reply-to/rpc"},
 		{"AMQP priority", "t", []string{"mq.exchange", "", "amqp-priority", "4", "mq.user.amqp-priority", "mine"}, "t",
 			"t q1 priority=4 amqp-priority=mine"},
+		{"forged original topic", "t", []string{"mq.mqtt-topic", "real", "mq.qos", "1", "x-mqtt-topic", "forged"}, "t",
+			"t q1 x-mqtt-topic=real"},
 		{"escaped names", "t", []string{"mq.qos", "1", "mq.user.content-type", "mine"}, "t", "t q1 content-type=mine"},
 		{"hidden", "t", []string{"mq.qos", "1", "mq.amqp", "table", "mq.future", "x", "mq.origin", "c"}, "t", "t q1"},
 		{"not text", "t", []string{"bin", "\xff", "ok", "1"}, "t", "t q1 ok=1 x-kafka-key=t"},

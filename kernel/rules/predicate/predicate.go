@@ -242,6 +242,13 @@ var unescapeOperators = strings.NewReplacer(`\=`, "=", `\!`, "!", `\<`, "<", `\>
 
 // anyHeader reports whether a header with the name that users know has a value that matches.
 func anyHeader(v *kernel.View, wanted string, matches func(value string) bool) bool {
+	// Consumers get the broker's note under this name, in place of what the publisher has sent.
+	if wanted == kernel.HeaderStatedTopic && v.IsBrokerEncoded() {
+		if topic, ok := v.Header(kernel.HeaderMQTTTopic); ok {
+			return matches(stringOf(topic))
+		}
+	}
+
 	for headers := v.Headers(); ; {
 		name, value, ok := headers.Next()
 		if !ok {

@@ -125,6 +125,7 @@ const (
 type check struct {
 	kind       checkKind
 	comparison comparison
+	byValue    bool // a text that spells a number compares as that number
 }
 
 // needsValue reports whether the result is unknown for a name that is missing or null.
@@ -133,6 +134,9 @@ func (c *check) needsValue() bool { return c.kind == checkCompares || c.kind == 
 func (c *check) passesText(text string) bool {
 	switch c.kind {
 	case checkCompares:
+		if c.byValue {
+			return c.comparison.matchNumber(text)
+		}
 		return c.comparison.matchText(text)
 	case checkMatchesFilter:
 		return matchesFilter(c.comparison.text, text)

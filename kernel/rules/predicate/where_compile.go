@@ -121,7 +121,11 @@ func (c *whereCompiler) comparison(n *name, o Operator, v *value) node {
 	if o == NotEqual && (n.Text == nameKey || n.Text == nameTopic) {
 		return negation{c.comparison(n, Equal, v)}
 	}
-	return c.test(n, check{kind: checkCompares, comparison: compileComparison(Condition{Operator: o, Value: &text})})
+	return c.test(n, check{
+		kind:       checkCompares,
+		comparison: compileComparison(Condition{Operator: o, Value: &text}),
+		byValue:    n.Text == namePayload && v.Number != "",
+	})
 }
 
 func (c *whereCompiler) topicFilter(n *name, v *value) node {
@@ -184,10 +188,26 @@ func (c *whereCompiler) test(n *name, check check) node {
 		t.subject = subjectHeader
 		t.header = nameElement.ReplaceAllStringFunc(header, unquoteElement)
 	default:
+		c.refuseMisspelling(n)
 		t.subject = subjectField
 		t.path = c.path(n)
 	}
 	return t
+}
+
+// refuseMisspelling refuses a field that is probably meant as one of the other names, because it would match nothing.
+func (c *whereCompiler) refuseMisspelling(n *name) {
+	first, _, hasPath := strings.Cut(n.Text, ".")
+	meant := strings.ToLower(first)
+	if hasPath && (meant == "header" || meant == "headers") {
+		meant = headerPrefix + "NAME"
+	} else if isOther := meant == namePayload || (!hasPath && (meant == nameKey || meant == nameTopic)); !isOther {
+		return
+	}
+
+	if first != meant {
+		c.fail(n.Pos, "write %s, or payload.%.40s for a JSON field of that name", meant, n.Text)
+	}
 }
 
 // path compiles the name of a JSON field.

@@ -104,10 +104,20 @@ func TestWhereReadsFieldsOnlyInWhollyValidJSON(t *testing.T) {
 		expectTruths(t, publish(t, "a", payload), map[truth][]string{yes: {"payload is json", "value > 80"}})
 	}
 	expectTruths(t, publish(t, "a", "23.5\n"), map[truth][]string{
-		yes:     {"payload is json", "payload is number", "payload > 9"},
+		yes:     {"payload is json", "payload is number", "payload > 9", "payload = 23.50", "payload <> '23.50'"},
 		unknown: {"value > 9"},
 	})
 	expectTruths(t, publish(t, "a", "ON"), map[truth][]string{yes: {"payload = 'ON'"}, no: {"payload is number"}})
+}
+
+func TestWhereReadsTheTopicHeaderThatConsumersGet(t *testing.T) {
+	kept := kernel.Header{Key: kernel.HeaderMQTTTopic, Value: []byte("real")}
+	forged := kernel.Header{Key: kernel.HeaderStatedTopic, Value: []byte("forged")}
+
+	expectTruths(t, publish(t, "moved", "", kept, forged), map[truth][]string{
+		yes: {"header.x-mqtt-topic = 'real'"},
+		no:  {"header.x-mqtt-topic = 'forged'"},
+	})
 }
 
 func gzipped(t *testing.T, text string) string {
@@ -156,6 +166,10 @@ func TestWhereErrorsNameTheirPosition(t *testing.T) {
 		"a in ()":                            `position 7: unexpected token ")"`,
 		"at > 2026-03-01":                    `position 10: unexpected token "-03"`,
 		"kind = vibration":                   "position 8: a value must be a number, true, false or a text in quotes, such as 'vibration'",
+		"KEY = 'w'":                          "position 1: write key, or payload.KEY for",
+		"Topic = 'a'":                        "position 1: write topic, or",
+		"PAYLOAD.a = 1":                      "position 1: write payload, or",
+		"a = 1 or headers.source = 'test'":   "position 10: write header.NAME, or payload.headers.source for",
 		"a = null":                           "position 5: a comparison with null",
 		"a is json":                          "position 1: only the whole payload",
 		"topic = 'a/#'":                      "position 9: no topic has + or #",

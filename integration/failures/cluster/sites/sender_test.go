@@ -96,12 +96,17 @@ func (all senders) collect(t *testing.T, at harness.Addresses, queue string) {
 			Number int64
 		}
 		harness.Must(t, json.Unmarshal(delivery.Body, &m))
+		topic := delivery.Headers["x-mqtt-topic"]
+		if topic == nil && delivery.Exchange == "amq.topic" { // a message in an otherwise queue keeps its address
+			topic = strings.ReplaceAll(delivery.RoutingKey, ".", "/")
+		}
+
 		s := all[m.Sender]
 		switch {
 		case s == nil:
 			t.Fatalf("queue %s: got %s, want only messages of its own senders", queue, delivery.Body)
-		case strings.HasPrefix(s.name, "up/") && delivery.Headers["x-mqtt-topic"] != s.name:
-			t.Fatalf("queue %s: got the headers %v, want the topic %s", queue, delivery.Headers, s.name)
+		case strings.HasPrefix(s.name, "up/") && topic != s.name:
+			t.Fatalf("queue %s: got the topic %v, want %s", queue, topic, s.name)
 		case m.Number > s.arrived:
 			t.Fatalf("queue %s: got message %d of %s, want %d first", queue, m.Number, s.name, s.arrived)
 		case m.Number < s.arrived:
