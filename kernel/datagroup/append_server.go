@@ -63,7 +63,10 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 func (s *server) unpack(batch *datagrouppb.AppendBatch) error {
 	err := unpackAppends(batch)
 	if err != nil {
-		s.client.cfg.Logger.Error().Err(err).Stringer("location", s.location).Msg("refused publishes of another node, which sends them again")
+		s.client.cfg.Logger.Error().
+			Err(err).
+			Stringer("location", s.location).
+			Msg("refused publishes of another node, which sends them again")
 	}
 	return err
 }

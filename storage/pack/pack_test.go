@@ -76,7 +76,14 @@ func TestWhatDoesNotShrinkIsGivenUpAfterOneChunk(t *testing.T) {
 
 		out, ok := p.Pack([]byte("before"), noise(4*maxChunk), Replicated)
 		if ok || string(out) != "before" || chunks != 1 || p.Faults() != 0 {
-			t.Errorf("%s: got %d bytes, %v, after %d chunks and %d faults; want dst, false, 1 and 0", effort, len(out), ok, chunks, p.Faults())
+			t.Errorf(
+				"%s: got %d bytes, %v, after %d chunks and %d faults; want dst, false, 1 and 0",
+				effort,
+				len(out),
+				ok,
+				chunks,
+				p.Faults(),
+			)
 		}
 	}
 }

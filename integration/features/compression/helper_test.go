@@ -17,7 +17,16 @@ func bodies() [][]byte {
 	orders := bench.Orders(3 << 20)
 	random := make([]byte, 600<<10)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // never fails
-	return [][]byte{orders[:100], orders[100 : 5<<10], orders[5<<10 : 300<<10], orders, random[:20<<10], orders[:3<<10], random, orders[:200]}
+	return [][]byte{
+		orders[:100],
+		orders[100 : 5<<10],
+		orders[5<<10 : 300<<10],
+		orders,
+		random[:20<<10],
+		orders[:3<<10],
+		random,
+		orders[:200],
+	}
 }
 
 func totalSize(bodies [][]byte) (size int) {

@@ -85,5 +85,9 @@ func TestDamagedBackupIsNamedUntilItIsRepaired(t *testing.T) {
 	for _, id := range []string{first.ID, third.ID} {
 		expectOutput(t, 0, command("backup", "verify", id), "is intact")
 	}
-	wait.For(t, "the end of the problem", func() bool { return !strings.Contains(b.API().Must(t, "GET", "problems", nil), "damaged_backup") })
+	wait.For(
+		t,
+		"the end of the problem",
+		func() bool { return !strings.Contains(b.API().Must(t, "GET", "problems", nil), "damaged_backup") },
+	)
 }
