@@ -16,9 +16,6 @@ const (
 	peerStack = "Three brokers and a bridge"
 )
 
-// fastDevices is the part that repeats "stack" at lowRate with 100 devices.
-const fastDevices = "fast-devices"
-
 var stackFigures = []results.Figure{
 	results.CPUShare, results.SystemCalls, results.Memory, results.Written, results.P50, results.P99,
 }
@@ -35,14 +32,9 @@ func (r *renderer) block(name string) string {
 		"machine":    r.machine,
 		"wins":       r.wins,
 		"stack":      r.stack,
-		fastDevices:  r.fastDevices,
-		"memory":     r.memory,
-		"http":       r.http,
 		"conditions": r.conditions,
 		"uplinks":    r.uplinks,
 		"errors":     r.errorCounts,
-		"replay":     r.replay,
-		"repair":     r.repair,
 		"nodes":      r.nodes,
 		"features":   r.features,
 		"headlines":  r.headlines,
@@ -96,10 +88,6 @@ func stackTable(rate string, main, variants *results.Part, names ...string) stri
 	return t.String()
 }
 
-func (r *renderer) fastDevices() string {
-	return stackTable(lowRate, r.part(fastDevices), nil)
-}
-
 func (r *renderer) stack() (text string) {
 	for _, rate := range []string{lowRate, highRate} {
 		text += stackTable(rate, r.part("stack"), r.part("stack-variants"), "Trivium with TLS", "Trivium on three nodes")
@@ -112,48 +100,6 @@ func (r *renderer) stack() (text string) {
 	}
 	return text + fmt.Sprintf("These are the shares of the three brokers at %s: %s.\n\n",
 		lowRate, strings.Join(uses, ", "))
-}
-
-func (r *renderer) memory() string {
-	p := r.part("memory")
-	t := table{{"Scenario", "Peak MiB"}}
-	for _, row := range p.Rows() {
-		t.add(row, spread(results.PeakMemory, p.Get(row, results.Trivium, results.PeakMemory)))
-	}
-	return t.String()
-}
-
-func (r *renderer) replay() string {
-	p := r.part("replay")
-	figures := []results.Figure{results.CPUPerMessage, results.BytesRead, results.BytesStored, results.BytesFetched}
-	t := table{{"Layout", "CPU, compared with the topic alone"}}
-	for _, figure := range figures {
-		t[0] = append(t[0], heading(figure))
-	}
-
-	alone := r.median("replay", results.TopicAlone, results.Trivium, results.CPUPerMessage)
-	for _, row := range p.Rows() {
-		cells := []string{row, ratio(r.median("replay", row, results.Trivium, results.CPUPerMessage) / alone)}
-		for _, figure := range figures {
-			cells = append(cells, spread(figure, p.Get(row, results.Trivium, figure)))
-		}
-		t.add(cells...)
-	}
-	return t.String()
-}
-
-func (r *renderer) repair() string {
-	p := r.part("repair")
-	figures := []results.Figure{results.Rate, results.CPUTime, results.PeakMemory, results.CommandMemory}
-	t := table{{"Command", "msg/s", "The node's CPU seconds", "The node's peak MiB", heading(results.CommandMemory)}}
-	for _, row := range p.Rows() {
-		cells := []string{row}
-		for _, figure := range figures {
-			cells = append(cells, spread(figure, p.Get(row, results.Trivium, figure)))
-		}
-		t.add(cells...)
-	}
-	return t.String()
 }
 
 func (r *renderer) nodes() string {
@@ -177,25 +123,6 @@ func (r *renderer) nodes() string {
 		t.add(cells...)
 	}
 	return t.String()
-}
-
-func (r *renderer) http() string {
-	const webhook, one, many = "Signed webhook", "One publisher", "64 publishers"
-	p := r.part("http")
-	t := table{{"Scenario", "msg/s", "Compared with", "msg/s", "Ratio"}}
-	for _, c := range []struct{ row, title, otherRow, other string }{
-		{webhook, "A bare Go client", webhook, "Bare client"},
-		{"One key always fails", "No failures", webhook, results.Trivium},
-		{"5 % of the requests fail", "No failures", webhook, results.Trivium},
-		{many, one, one, results.Trivium},
-	} {
-		times := r.median("http", c.row, results.Trivium, results.Rate) / r.median("http", c.otherRow, c.other, results.Rate)
-		t.add(c.row, spread(results.Rate, p.Get(c.row, results.Trivium, results.Rate)), c.title,
-			spread(results.Rate, p.Get(c.otherRow, c.other, results.Rate)), ratio(times))
-	}
-
-	shared := r.median("http", many, results.Trivium, results.MessagesPerSync)
-	return t.String() + fmt.Sprintf("The 64 publishers share one sync among %s messages.\n\n", number(shared))
 }
 
 // errorCounts sums the errors of all kinds of client during the failures, also of those that have no row on the page.

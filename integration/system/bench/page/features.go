@@ -10,11 +10,10 @@ import (
 // maxGrowth is how many times longer an operation may take at ten times the size before it counts as a gap.
 const maxGrowth = 15
 
-// features returns the gaps that the part "features" shows, and then all its figures.
+// features returns the gaps that the part "features" shows.
 func (r *renderer) features() string {
 	p := r.part("features")
 	gaps := table{{"Scenario", "Operation", "Gap"}}
-	all := table{{"Scenario", "Operation", "N", "Trivium, ms for N", "For 10 N", "Peer", "Peer, ms for N", "For 10 N"}}
 	for _, row := range p.Rows() {
 		l := line{part: p, name: row}
 		for _, cell := range p.Cells {
@@ -25,26 +24,11 @@ func (r *renderer) features() string {
 
 		scenario, operation, _ := strings.Cut(row, ": ")
 		scenario = "`" + scenario + "`"
-		all.add(scenario, operation, l.median(results.Trivium, results.UsualSize),
-			l.median(results.Trivium, results.UsualTime), l.median(results.Trivium, results.TenfoldTime),
-			l.peer, l.median(l.peer, results.UsualTime), l.median(l.peer, results.TenfoldTime))
 		if list := l.gaps(); len(list) > 0 {
 			gaps.add(scenario, operation, "It takes "+strings.Join(list, ", and "))
 		}
 	}
-	return "The gaps:\n\n" + gaps.orNone() + "All operations:\n\n" + all.String()
-}
-
-// median returns the median of a figure, or nothing without runs.
-func (l line) median(broker string, figure results.Figure) string {
-	runs := l.runs(broker, figure)
-	switch {
-	case len(runs) == 0:
-		return ""
-	case figure == results.UsualSize:
-		return thousands(int(runs.Median()))
-	}
-	return number(runs.Median())
+	return gaps.orNone()
 }
 
 // gaps says how a row of the part "features" falls short.

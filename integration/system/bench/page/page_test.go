@@ -113,14 +113,11 @@ func TestFeaturesListTheirGaps(t *testing.T) {
 	}
 	r := renderer{file: &results.File{Parts: []results.Part{{Name: "features", Cells: cells}}}}
 
-	gaps, all, _ := strings.Cut(r.features(), "All operations")
+	gaps := r.features()
 
 	want := "| `s` | Slower | It takes 2.0 times as long as RabbitMQ for 10 N |\n" +
 		"| `s` | Growing | It takes 16 times as long for 10 N as for N |\n\n"
 	if !strings.HasSuffix(gaps, "---|\n"+want) {
 		t.Errorf("gaps: got %s, want %s", gaps, want)
-	}
-	if want := "| `s` | Synced | 1,000 | 10 | 100 | Mosquitto | 1.0 | 10 |"; !strings.Contains(all, want) {
-		t.Errorf("all operations: got %s, want the row %s", all, want)
 	}
 }

@@ -14,11 +14,10 @@ func (r *renderer) wins() string {
 	head := []string{"Peer", "Table", "Scenario", "Figure", "Peer", "Trivium"}
 	same, weaker := table{head}, table{head}
 	stack := comparison{block: "stack", section: "[Devices](#in-place-of-three-brokers)", figures: stackFigures}
-	fast := comparison{block: fastDevices, section: "[100 devices](#in-place-of-three-brokers)", figures: stackFigures}
 	for _, peer := range []string{peerStack, results.RabbitMQ, results.Mosquitto, results.FlashMQ, results.Kafka, kafkaWithFsync} {
 		sources := comparisons
 		if peer == peerStack {
-			sources = []comparison{stack, fast}
+			sources = []comparison{stack}
 		}
 
 		for _, c := range sources {

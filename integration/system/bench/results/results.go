@@ -29,7 +29,7 @@ const (
 // FlashMQVariable is the environment variable that names the binary of FlashMQ, which no package registry has.
 const FlashMQVariable = "FLASHMQ"
 
-// TopicAlone is the row of the part "replay" with which the others are compared.
+// TopicAlone is the row of the part "replay" without a queue.
 const TopicAlone = "The topic alone"
 
 // The scenarios of the part "nodes". Its rows are the sizes of the cluster, and these take the place of the brokers.

@@ -26,18 +26,10 @@ const oneAtATime = "One confirm at a time"
 var parts = []part{
 	{name: "stack", minutes: 5, benchmark: "Stack", needs: []*need{mosquitto, rabbitMQ, kafka, bridge}, trial: "-devices 100"},
 	{name: "stack-variants", minutes: 4.5, benchmark: "StackVariants", trial: "-devices 100"},
-	{
-		name:      "fast-devices",
-		minutes:   3,
-		benchmark: "Stack",
-		needs:     []*need{mosquitto, rabbitMQ, kafka, bridge},
-		args:      []string{"-devices", "100", "-low-rate-only"},
-	},
 	{name: "rates", minutes: 4.7, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
 	{name: "patterns", minutes: 2, benchmark: "Patterns", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "2ms"}},
 	{name: "stomp", minutes: 0.7, benchmark: "STOMP", needs: []*need{rabbitMQ}},
 	{name: "web-stomp", minutes: 3, benchmark: "STOMPSubscribers", needs: []*need{rabbitMQ}, trial: "-subscribers 100"},
-	{name: "memory", minutes: 0.8, benchmark: "PeakMemory"},
 	{name: "sizes", minutes: 4.3, benchmark: "Sweep", needs: []*need{rabbitMQ}},
 	{
 		name:      "kafka",
@@ -64,8 +56,6 @@ var parts = []part{
 		trial: "-warmup 0s -seconds 0.1",
 		args:  []string{"-only", "default buffer, 100 B|over TLS, 1 KiB"},
 	},
-	{name: "replay", minutes: 1, benchmark: "Replay"},
-	{name: "repair", minutes: 5.5, benchmark: "Repair", trial: "-repair-messages 10000"},
 	{name: "cluster", minutes: 1.7, benchmark: "PeerClusters", needs: []*need{rabbitMQ}, args: []string{"-only", "^AMQP"}},
 	{
 		name:      "kafka-cluster",
@@ -102,7 +92,6 @@ var parts = []part{
 		args:     []string{"-devices", "20000", "-phases", "queue,restart,reconnect"},
 	},
 	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
-	{name: "http", minutes: 0.7, benchmark: "HTTP.*"},
 	{name: "shovels", minutes: 1, benchmark: "Shovels", trial: "-shovel-readings 10000"},
 	{
 		name:      "failures",
@@ -127,6 +116,16 @@ var parts = []part{
 	},
 
 	{name: "bytes", benchmark: "Bytes.*", needs: []*need{superuser, rabbitMQ, kafka}},
+	{
+		name:      "fast-devices",
+		benchmark: "Stack",
+		needs:     []*need{mosquitto, rabbitMQ, kafka, bridge},
+		args:      []string{"-devices", "100", "-low-rate-only"},
+	},
+	{name: "memory", benchmark: "PeakMemory"},
+	{name: "replay", benchmark: "Replay"},
+	{name: "repair", benchmark: "Repair", trial: "-repair-messages 10000"},
+	{name: "http", benchmark: "HTTP.*"},
 	{name: "perftest", benchmark: "PerfTest", needs: []*need{rabbitMQ, perfTest}},
 	{name: "consuming", benchmark: "Consuming", trial: "-backlog 20000"},
 	{name: "restarts", benchmark: "RollingRestart", needs: []*need{rabbitMQ}, trial: "-backlog 20000"},
