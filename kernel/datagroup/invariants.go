@@ -5,7 +5,9 @@ import "github.com/trivium-mq/trivium/storage/invariants"
 // This file checks the invariants that append.go, reroute.go, credit.go and topic_consumer.go state. Callers
 // test invariants.Enabled first.
 
-// checkSendable checks that a group may number its unsent entries. The caller holds mu.
+// checkSendable checks the two conditions under which a group may give its unsent entries their numbers and send them.
+// First, it must be collected, which means that no other group still holds entries for it from before a split (see
+// reroute.go). Second, its sending goroutine must be running. The caller holds mu.
 func (g *group) checkSendable() {
 	invariants.Check(g.collected.Load(), "the uncollected group %v sends appends", g.loc)
 	invariants.Check(g.queue.sending, "group %v sends appends outside its sending goroutine", g.loc)
@@ -37,8 +39,9 @@ func (t *topicConsumer) busyCredit() (sum int) {
 	return sum
 }
 
-// checkDivision checks that divide has not granted the busy members more than the consumer has. before is their total
-// credit when divide began. The caller holds mu.
+// checkDivision checks the result of divide, which distributes a consumer's credit among its members. Afterwards, the busy
+// members together must not have more credit than the consumer. If they had more already, their total must not have grown.
+// before is that total when divide began. The caller holds mu.
 func (t *topicConsumer) checkDivision(before int) {
 	after := t.busyCredit()
 	invariants.Check(after <= max(before, t.credit), "the busy members have the credit %d, and their consumer %d",

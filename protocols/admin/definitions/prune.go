@@ -265,8 +265,10 @@ func (p *pruner) whyRoleSpared(name string) (reason string, counts bool) {
 	return reason, counts
 }
 
-// whyOutOfScope returns why the holder of some tags and roles, and of own rights in some tenants, may belong to
-// another file, or "". inside says that the holder has rights in the file's tenants.
+// whyOutOfScope decides whether a user or role that the file lacks may belong to the file of other tenants, and so must
+// not be deleted. The arguments describe its rights: the tenants in which it has rights of its own, its tags and its roles.
+// reason says why it may belong to another file, and is "" if nothing suggests that. inside reports whether it has rights
+// in a tenant of this file.
 func (p *pruner) whyOutOfScope(tenants, tags, roles []string) (reason string, inside bool) {
 	var patterns []string
 	for _, name := range roles {
@@ -301,7 +303,9 @@ func (p *pruner) whyOutOfScope(tenants, tags, roles []string) (reason string, in
 	return reason, inside
 }
 
-// whyNoDifference returns why a shovel that a file lacks is no difference, or "".
+// whyNoDifference decides about a shovel that the cluster has and the file lacks. Such a shovel normally counts as a
+// difference between the two, and the result is then "". A move or the shovel of a migration is temporary work that a file
+// is not expected to list, so it does not count. The result is then the reason, as it is shown to the user.
 func whyNoDifference(spec *shovel.Spec) string {
 	switch {
 	case spec.Migration != nil || strings.HasPrefix(spec.Name, MigrationPrefix):
