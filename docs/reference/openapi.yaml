@@ -5271,7 +5271,7 @@ components:
       content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Owned'}}}}
   headers:
     ETag:
-      description: Covers the object's settings, but no counter or secret. A PUT takes it in If-Match.
+      description: Covers the object's settings and secrets, but no counter. A write takes it in If-Match.
       schema: {type: string}
   schemas:
     ACL:

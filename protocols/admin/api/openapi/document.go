@@ -52,7 +52,7 @@ func newDocument(root string) (*openapi3.T, error) {
 	preview := doc.response("With dry_run=count, what the request would discard", jsonType, reflect.TypeFor[api.DiscardPreview]())
 	doc.Components.Responses = openapi3.ResponseBodies{"Error": failure, "Stops": stops, "DiscardPreview": preview}
 	doc.Components.Headers = openapi3.Headers{api.ETagHeader: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
-		Description: "Covers the object's settings, but no counter or secret. A PUT takes it in If-Match.",
+		Description: "Covers the object's settings and secrets, but no counter. A write takes it in If-Match.",
 		Schema:      openapi3.NewStringSchema().NewRef(),
 	}}}}
 
