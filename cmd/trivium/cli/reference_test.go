@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -102,19 +103,22 @@ func commandReference(root *cobra.Command) string {
 	page.WriteString(referenceIntro)
 	fmt.Fprintf(&page, "\nThe commands that manage a running broker use its HTTP API, and share these flags:\n\n%s",
 		indent(command.WithPlainBooleans(shared).FlagUsages()))
+	frequent := frequentFlags(root, shared)
+	fmt.Fprintf(&page, "\nMany commands have one of the next flags. Their synopses name them in brackets:\n\n%s",
+		indent(command.WithPlainBooleans(frequent).FlagUsages()))
 
 	for _, group := range commandGroups {
 		fmt.Fprintf(&page, "\n## %s\n", group.title)
 		for _, name := range group.commands {
 			cmd, _, _ := root.Find([]string{name})
-			describeCommand(&page, cmd, shared)
+			describeCommand(&page, cmd, shared, frequent)
 		}
 	}
 	return page.String()
 }
 
 // describeCommand writes a command and its subcommands.
-func describeCommand(page *strings.Builder, cmd *cobra.Command, shared *pflag.FlagSet) {
+func describeCommand(page *strings.Builder, cmd *cobra.Command, shared, frequent *pflag.FlagSet) {
 	if cmd.Hidden {
 		return
 	}
@@ -126,12 +130,23 @@ func describeCommand(page *strings.Builder, cmd *cobra.Command, shared *pflag.Fl
 	fmt.Fprintf(page, "\n%s %s\n\n%s.\n", level, cmd.CommandPath(), strings.TrimSuffix(cmd.Short, "."))
 
 	flags, hasSettings := ownFlags(cmd, shared)
+	synopsis := strings.TrimSuffix(cmd.UseLine(), " [flags]")
+	var explained pflag.FlagSet
+	for _, f := range flags {
+		if isIn(frequent, f) && !cmd.HasSubCommands() {
+			value, _ := pflag.UnquoteUsage(f)
+			synopsis += " [--" + strings.TrimSpace(f.Name+" "+value) + "]"
+		} else {
+			explained.AddFlag(f)
+		}
+	}
+
 	var parts []string
 	if !cmd.HasSubCommands() {
-		parts = append(parts, strings.TrimSuffix(cmd.UseLine(), " [flags]"))
+		parts = append(parts, synopsis)
 	}
-	if flags != "" {
-		parts = append(parts, strings.TrimRight(flags, "\n"))
+	if explained.HasAvailableFlags() {
+		parts = append(parts, strings.TrimRight(command.WithPlainBooleans(&explained).FlagUsages(), "\n"))
 	}
 
 	if len(parts) > 0 {
@@ -142,23 +157,54 @@ func describeCommand(page *strings.Builder, cmd *cobra.Command, shared *pflag.Fl
 	}
 
 	for _, sub := range cmd.Commands() {
-		describeCommand(page, sub, shared)
+		describeCommand(page, sub, shared, frequent)
 	}
 }
 
-// ownFlags returns the help of the flags that are neither shared nor settings.
-func ownFlags(cmd *cobra.Command, shared *pflag.FlagSet) (help string, hasSettings bool) {
-	var own pflag.FlagSet
+// frequentFlags returns the flags that several commands explain in the same words. Of those with one name, it takes the most
+// frequent.
+func frequentFlags(root *cobra.Command, shared *pflag.FlagSet) *pflag.FlagSet {
+	const minCommands = 4
+	var all []*pflag.Flag
+	counts := map[string]int{}
+	helpOf := func(f *pflag.Flag) string { return f.Name + " " + f.Usage + " " + f.DefValue }
+
+	for commands := root.Commands(); len(commands) > 0; commands = slices.Concat(commands[1:], commands[0].Commands()) {
+		flags, _ := ownFlags(commands[0], shared)
+		for _, f := range flags {
+			all = append(all, f)
+			counts[helpOf(f)]++
+		}
+	}
+
+	frequent := pflag.NewFlagSet("frequent", pflag.ContinueOnError)
+	slices.SortStableFunc(all, func(a, b *pflag.Flag) int { return counts[helpOf(b)] - counts[helpOf(a)] })
+	for _, f := range all {
+		if counts[helpOf(f)] >= minCommands && frequent.Lookup(f.Name) == nil {
+			frequent.AddFlag(f)
+		}
+	}
+	return frequent
+}
+
+// isIn reports whether a set has a flag with the name, the explanation and the default of f.
+func isIn(set *pflag.FlagSet, f *pflag.Flag) bool {
+	other := set.Lookup(f.Name)
+	return other != nil && other.Usage == f.Usage && other.DefValue == f.DefValue
+}
+
+// ownFlags returns the visible flags that are neither shared nor settings.
+func ownFlags(cmd *cobra.Command, shared *pflag.FlagSet) (own []*pflag.Flag, hasSettings bool) {
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		switch common := shared.Lookup(f.Name); {
 		case len(f.Annotations[config.SectionAnnotation]) > 0:
 			hasSettings = true
 		case f.Name == "no-headers" || f.Name == "sort-by": // the introduction has them
-		case common == nil || common.Usage != f.Usage:
-			own.AddFlag(f)
+		case !f.Hidden && (common == nil || common.Usage != f.Usage):
+			own = append(own, f)
 		}
 	})
-	return command.WithPlainBooleans(&own).FlagUsages(), hasSettings
+	return own, hasSettings
 }
 
 // indent returns text as a Markdown code block.
