@@ -220,7 +220,7 @@ func (c *remoteConsumer) readOwn(
 	case err = <-done:
 	case <-reading.Done():
 		go func(release func()) {
-			<-done
+			_ = <-done // the caller has given up
 			release()
 		}(release)
 		return nil, reading.Err()

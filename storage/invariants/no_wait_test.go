@@ -2,6 +2,7 @@ package invariants
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -32,7 +33,7 @@ func TestNoWaitAllowsSlowWorkAndLaterWaits(t *testing.T) {
 	w.begin("the test", func(holds bool, _ string, _ ...any) { verdicts <- holds })
 
 	for len(verdicts) == 0 {
-		time.Now() // work that lasts until an inspection
+		runtime.Gosched() // work that lasts until an inspection
 	}
 	w.End()
 	<-time.After(2 * inspectEvery)
