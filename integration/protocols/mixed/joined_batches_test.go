@@ -50,7 +50,7 @@ func (s singleMessages) flush() {
 	_, ch := s.DialAMQP(s.t)
 	harness.Must(s.t, ch.Confirm(false))
 	harness.Declare(s.t, ch, "padding")
-	harness.PublishConfirmed(s.t, ch, "", "padding", amqp.Publishing{Body: make([]byte, 1<<20)})
+	harness.PublishConfirmed(s.t, ch, "", "padding", amqp.Publishing{Body: harness.Incompressible(1 << 20)})
 
 	s.Stop()
 	s.Run()
