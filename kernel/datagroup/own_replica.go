@@ -213,21 +213,25 @@ func (c *remoteConsumer) readOwn(
 
 	// The read has a goroutine of its own, because nothing can interrupt a disk that hangs.
 	began := time.Now()
-	done := make(chan error, 1)
-	go func() { done <- readChecked(replica, c.topic, records, decoded.views, msg.ReferencedBytes) }()
+	var readErr error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		readErr = readChecked(replica, c.topic, records, decoded.views, msg.ReferencedBytes)
+	}()
 
 	select {
-	case err = <-done:
+	case <-done:
 	case <-reading.Done():
 		go func(release func()) {
-			_ = <-done // the caller has given up
+			<-done
 			release()
 		}(release)
 		return nil, reading.Err()
 	}
-	if err != nil {
+	if readErr != nil {
 		release()
-		return nil, err
+		return nil, readErr
 	}
 
 	c.noteRead(time.Since(began), msg)
