@@ -170,7 +170,12 @@ export function SearchForm({ inputs, onSearch, onEdit }) {
     for (const [i, { name }] of all.entries()) form.current.elements[name].value = inAddress[i];
     form.current.elements.match_case.checked = Boolean(query.match_case);
     markAsSearched();
-  }, [JSON.stringify(inAddress), query.match_case]);
+  }, [JSON.stringify(all.map(({ name }) => query[name])), query.searched, query.match_case]);
+
+  // An initial value can become known after the form is shown, which must not clear what the user has typed.
+  useLayoutEffect(() => {
+    for (const input of inputs.filter((input) => input.initial)) form.current.elements[input.name].value = given(input);
+  }, [JSON.stringify(inputs.map((input) => input.initial))]);
 
   function onSubmit(event) {
     event.preventDefault();
