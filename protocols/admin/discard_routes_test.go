@@ -14,6 +14,7 @@ import (
 var previewedElsewhere = map[string]string{
 	"POST /api/losses/accept":                            "GET /api/losses lists the messages",
 	"POST /api/definitions-apply[/{vhost}]":              "POST /api/definitions-diff lists the risks",
+	"DELETE /api/mqtt/links/{vhost}/{name}":              "it clears only the retained state, which GET /api/mqtt/links shows",
 	"POST /api/queues/{vhost}/{name}/get":                "the request gives the number, and the response has the messages",
 	"POST /api/cluster/data-groups/{group}/force-quorum": "only the lost nodes know the number; the request needs accept_loss",
 }

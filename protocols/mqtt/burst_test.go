@@ -72,8 +72,10 @@ func TestStoppingWriterKeepsTheOutputOfABurst(t *testing.T) {
 		}
 		synctest.Wait()
 
+		// The burst begins on a goroutine that does not wait, like a reader that is not scheduled for a while.
 		var burst kernel.Burst
-		offerInBurst(t, r, &burst, "deferred")
+		go offerInBurst(t, r, &burst, "deferred")
+		synctest.Wait()
 		time.Sleep(3 * idleAfter)
 		burst.End()
 		offerInBurst(t, r, nil, "later")

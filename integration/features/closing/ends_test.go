@@ -1,6 +1,9 @@
 package closing
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // end is a way in which a consumer ends, and a column of the table.
 type end struct {
@@ -82,7 +85,8 @@ var alarm = end{
 	isAlarm: true,
 	trigger: func(c *cell) { c.client.send(c.client.overflow()) },
 	exclude: func(w way) string {
-		isOnlyBlocked := w.acks == byGet || w.name == stompWithoutAcks.name
+		isMQTTWithoutAcks := w.acks == noAcks && strings.HasPrefix(w.name, "MQTT")
+		isOnlyBlocked := w.acks == byGet || w.name == stompWithoutAcks.name || isMQTTWithoutAcks
 		return unless(!isOnlyBlocked, "an alarm blocks this client and does not close it")
 	},
 }

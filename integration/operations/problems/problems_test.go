@@ -252,9 +252,9 @@ func TestGroupThatRetentionHasOvertaken(t *testing.T) {
 	_, err := admin.DeleteRecords(t.Context(), at(10))
 	harness.Must(t, err)
 	p := await(t, b.API(), "unused_groups", "warning", "8 messages")
-	group := harness.Get[object](t, b.API(), "groups/%2F/readers")
-	if group["lag"] != 0.0 || group["missed"] != 8.0 {
-		t.Errorf("got a lag of %v and %v missed offsets, want 0 and 8", group["lag"], group["missed"])
+	progress := harness.Get[struct{ Partitions []object }](t, b.API(), "groups/%2F/readers").Partitions[0]
+	if progress["lag"] != 0.0 || progress["missed"] != 8.0 {
+		t.Errorf("got a lag of %v and %v missed offsets, want 0 and 8", progress["lag"], progress["missed"])
 	}
 
 	_, command, _ := strings.Cut(p.Advice, ": trivium ")

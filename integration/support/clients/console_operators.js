@@ -49,6 +49,9 @@ async function editWebhook(page) {
   await screenshot(page, "shovel-edit");
   value["dest-headers"] = { Authorization: "Bearer two" };
   await api("PUT", url, { value, stopped: true });
+  await refuse("Save", { Attempts: "7" }, /has been changed since it was read\. Nothing was saved/);
+  await button("Load the current values", dialog).click();
+  await dialog.getByRole("alert").waitFor({ state: "detached" });
   await submit("Save", { Attempts: "7" }, "Saved alarms. It is still stopped.");
   assert.deepStrictEqual((await api("GET", url)).value, { ...value, "dest-max-attempts": 7 });
 
