@@ -1,9 +1,6 @@
 package closing
 
-import (
-	"slices"
-	"strings"
-)
+import "slices"
 
 // end is a way in which a consumer ends, and a column of the table.
 type end struct {
@@ -83,10 +80,14 @@ var alarm = end{
 	name:    "an alarm",
 	reason:  `blocked_buffer|DISCONNECT 0x89` + endOfStream,
 	isAlarm: true,
-	trigger: func(c *cell) { c.client.send(c.client.overflow()) },
+	trigger: func(c *cell) {
+		if _, isMQTT := c.client.protocol.(*mqtt); isMQTT {
+			c.useUpMemoryOfWaitingPublishers()
+		}
+		c.client.send(c.client.overflow())
+	},
 	exclude: func(w way) string {
-		isMQTTWithoutAcks := w.acks == noAcks && strings.HasPrefix(w.name, "MQTT")
-		isOnlyBlocked := w.acks == byGet || w.name == stompWithoutAcks.name || isMQTTWithoutAcks
+		isOnlyBlocked := w.acks == byGet || w.name == stompWithoutAcks.name
 		return unless(!isOnlyBlocked, "an alarm blocks this client and does not close it")
 	},
 }

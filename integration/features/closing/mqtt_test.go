@@ -101,7 +101,30 @@ func (p *mqtt) result(size int) []byte {
 
 func (p *mqtt) publish() []byte { return p.result(resultBytes) }
 
-// overflow returns one message that exceeds the node's memory for waiting publishers, an eighth of smallMemory.
-func (p *mqtt) overflow() []byte { return p.result(15 << 20) }
+// overflow returns a message that does not fit after useUpMemoryOfWaitingPublishers. A larger one would wait in another budget.
+func (p *mqtt) overflow() []byte { return p.result(120 << 10) }
+
+// useUpMemoryOfWaitingPublishers lets further clients publish during an alarm, until the node closes one. That memory is an
+// eighth of smallMemory.
+func (c *cell) useUpMemoryOfWaitingPublishers() {
+	login := wiretest.ConnectRequest{
+		Version:     wire.V5,
+		Clean:       true,
+		HasUser:     true,
+		User:        c.user,
+		HasPassword: true,
+		Password:    []byte(password),
+	}
+	frame := wire.Frame{Version: wire.V5, QoS: 1, ID: 1, Topic: []byte("nobody/subscribes"), Payload: make([]byte, 120<<10)}
+	publish, _, _ := frame.Append(nil)
+
+	for {
+		publisher := wiretest.Open(c.t, c.way.listener(c.in.node), login)
+		publisher.Send(wiretest.AppendPingreq(publish))
+		if first, _ := publisher.Next(); first>>4 != wire.Pingresp {
+			return
+		}
+	}
+}
 
 func (p *mqtt) disconnect() []byte { return wire.AppendDisconnect(nil, p.version, wire.Success, "") }

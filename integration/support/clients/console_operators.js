@@ -72,7 +72,12 @@ async function editWebhook(page) {
     value: { ...(await api("GET", url)).value, "dest-headers": { Authorization: "Bearer three" } },
     stopped: true,
   });
-  await submit("Save", { "Use the stored secrets and headers for this other server": true }, "Saved alarms.");
+  const useStored = { "Use the stored secrets and headers for this other server": true };
+  await refuse("Save", useStored, /has been changed since it was read\. Nothing was saved/);
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await button("Edit").click();
+  await refuse("Save", { URL: `${second.url}/new` }, "Confirm this, or replace the secrets");
+  await submit("Save", useStored, "Saved alarms.");
   const arrival = once(second.server, "request");
   await button("Start alarms").click();
   await submit("Start", {}, "Started alarms.");
