@@ -37,7 +37,7 @@ type pace struct {
 
 // Pacing parameters. Reserving ahead starts after a streak of waits less than quickly
 // nanoseconds apart, sooner if more than heavy records are delivered between them or the
-// backlog grows. The margin is twice the records that were delivered or appended between
+// backlog grows, and at once if a backlog is taken in such batches. The margin is twice the records that were delivered or appended between
 // waits, at least firstStep.
 const (
 	quickly   = 20_000_000
@@ -269,9 +269,17 @@ func (f *inFlight) pause(now int64) {
 	f.paused, f.run = true, 0
 	f.lastUnread = f.unread()
 
+	// A consumer on a distant node asks for each further batch of a backlog only after a round trip. Each wait would cost
+	// it another one.
+	idle := (now - f.resumed) / quickly
+	takesBacklog := run >= max(heavy, maxStreak*idle) && f.unread() >= run
+
 	// A long time since the last wait ends the streak. The exception is a margin under which deliveries went on at a
 	// high rate: such a margin was too small, not unnecessary.
-	if idle := (now - f.resumed) / quickly; idle > 0 && (f.margin == 0 || run < idle) {
+	switch {
+	case takesBacklog:
+		f.streak += maxStreak
+	case idle > 0 && (f.margin == 0 || run < idle):
 		f.streak, f.margin = 0, 0
 		return
 	}

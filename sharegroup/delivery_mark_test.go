@@ -134,3 +134,29 @@ func (w *Window) Urgent() bool {
 	f := w.inFlight
 	return f != nil && ((f.blocked() && f.targetMark() > f.logged) || (f.levelBlocked() && f.ranked.raise))
 }
+
+func TestDistantConsumerOfABacklogWaitsForTheMarkOnlyAtFirst(t *testing.T) {
+	const prefetch, rounds = 250, 20
+	for roundTrip, want := range map[int64]int{quickly / 10: 2, 2 * quickly: 2, 10 * quickly: 2, 1000 * quickly: rounds} {
+		g, w := newGroup(t, Policy{ReadAhead: 4096}, 100_000)
+		id := join(t, g, Options{}, 0)
+		now, waits := int64(1e12), 0
+
+		for range rounds {
+			now += roundTrip
+			if err := g.Grant(id, prefetch); err != nil {
+				t.Fatal(err)
+			}
+			for g.Pump(now, prefetch); g.Credit(id) > 0; g.Pump(now, prefetch) {
+				commitMarks(w)
+				waits++
+			}
+			acceptHeld(w, id)
+			commitMarks(w)
+		}
+
+		if waits != want {
+			t.Errorf("with %d ns between the batches: got %d waits, want %d", roundTrip, waits, want)
+		}
+	}
+}
