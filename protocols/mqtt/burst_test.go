@@ -21,7 +21,7 @@ func offerInBurst(t *testing.T, r *rig, burst *kernel.Burst, payload string) {
 	t.Helper()
 	record := rec("x", payload, "mq.qos", "0")
 	if !r.consumer("a", "x").subscriber.Offer(&kernel.TransientMessage{Name: "x", Record: &record, Burst: burst}, 0) {
-		t.Fatal("Offer refused a message")
+		t.Error("Offer refused a message")
 	}
 }
 
