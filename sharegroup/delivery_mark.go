@@ -37,8 +37,9 @@ type pace struct {
 
 // Pacing parameters. Reserving ahead starts after a streak of waits less than quickly
 // nanoseconds apart, sooner if more than heavy records are delivered between them or the
-// backlog grows, and at once if a backlog is taken in such batches. The margin is twice the records that were delivered or appended between
-// waits, at least firstStep.
+// backlog grows. It starts at once if a consumer takes a backlog in batches of at least heavy
+// records. The margin is twice the records that were delivered or appended between waits, at
+// least firstStep.
 const (
 	quickly   = 20_000_000
 	maxStreak = 16
