@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/trivium-mq/trivium/storage/textfile"
 	"github.com/trivium-mq/trivium/storage/textfile/yamllimit"

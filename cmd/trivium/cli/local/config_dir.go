@@ -14,7 +14,7 @@ import (
 	"strings"
 	texttemplate "text/template"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/cli/command"
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
