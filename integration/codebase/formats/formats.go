@@ -34,6 +34,7 @@ const Advice = `see docs/internals/changing-a-format.md, or run "make formats" i
 var frozen = map[version.Number]string{
 	version.V1: "c465ee3e0ded970d482671d6448958bcc06fbc63e47e7e773c5d48c69f1ddd8f",
 	version.V2: "07332dd89e296a5eb929a1949b7e56f47ee51f387fe13daf5665d9cdfec98817",
+	version.V3: "ac90d675312d2586f25193240166e8be164b9dfec3e08941a4a3ade74dd24b27",
 }
 
 // Writing reports whether the tests are to write the files of version.Latest.

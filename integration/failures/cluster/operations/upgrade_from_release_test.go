@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
-// releases are the commits that have frozen a cluster version.
+// releases are the commits that have frozen the earlier cluster versions.
 var releases = map[version.Number]string{
 	version.V1: "98104231914d133da73aedddd5d886601a530270",
 	version.V2: "9221c94282820ac5603602ecd480d1b1a78c0a19",
