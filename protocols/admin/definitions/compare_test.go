@@ -462,6 +462,7 @@ func TestYAMLBecomesTheJSONThatItsAuthorMeans(t *testing.T) {
 	for text, want := range map[string]string{
 		"\uFEFFqueues: [{name: 2026-01-31}]":                  `{"queues":[{"name":"2026-01-31"}]}`,
 		"a: &base {x: 1}\nb: {<<: *base, 2: off}":             `{"a":{"x":1},"b":{"2":"off","x":1}}`,
+		"a: {routing_key: <<}":                                `{"a":{"routing_key":"\u003c\u003c"}}`,
 		"queues:\nlimit: 9007199254740993":                    `{"limit":9007199254740993,"queues":null}`,
 		"bindings:\n- routing_key: #\n":                       "line 2: a value is missing",
 		"queues: []\nqueues: []":                              "already defined",

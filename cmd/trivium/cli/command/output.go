@@ -81,12 +81,12 @@ func (a *App) printJSON(v any) error {
 }
 
 func (a *App) printYAML(v any) error {
-	enc := yaml.NewEncoder(a.Out)
-	enc.SetIndent(2)
-	if err := enc.Encode(v); err != nil {
+	text, err := yaml.Dump(v, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
 		return fmt.Errorf("print: %w", err)
 	}
-	return enc.Close()
+	_, err = a.Out.Write(text)
+	return err
 }
 
 // Decode parses JSON, keeping integers as int64.

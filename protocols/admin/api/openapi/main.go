@@ -3,10 +3,8 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -47,11 +45,8 @@ func generate(root string) ([]byte, error) {
 	}
 	format(&tree, false)
 
-	out := bytes.NewBufferString(heading)
-	encoder := yaml.NewEncoder(out)
-	encoder.SetIndent(2)
-	err = errors.Join(encoder.Encode(&tree), encoder.Close())
-	return out.Bytes(), err
+	text, err = yaml.Dump(&tree, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	return append([]byte(heading), text...), err
 }
 
 // keywordOrder is the order in which people read OpenAPI's keywords. The others follow them.
