@@ -36,6 +36,7 @@ func (r *renderer) block(name string) string {
 		"uplinks":    r.uplinks,
 		"errors":     r.errorCounts,
 		"nodes":      r.nodes,
+		"standby":    r.standby,
 		"features":   r.features,
 		"headlines":  r.headlines,
 	}[name]
@@ -119,6 +120,24 @@ func (r *renderer) nodes() string {
 		cells := []string{line.scenario + ": " + units[line.figure]}
 		for _, size := range p.Rows() {
 			cells = append(cells, spread(line.figure, p.Get(size, line.scenario, line.figure)))
+		}
+		t.add(cells...)
+	}
+	return t.String()
+}
+
+func (r *renderer) standby() string {
+	p := r.part("standby")
+	figures := []results.Figure{results.MedianLag, results.HighestLag, results.Promotion, results.CPURatio}
+	t := table{{"Cluster"}}
+	for _, figure := range figures {
+		t[0] = append(t[0], heading(figure))
+	}
+
+	for _, row := range p.Rows() {
+		cells := []string{row}
+		for _, figure := range figures {
+			cells = append(cells, spread(figure, p.Get(row, results.Trivium, figure)))
 		}
 		t.add(cells...)
 	}

@@ -32,6 +32,11 @@ var comparisons = []comparison{
 	{block: "sizes", section: "[Sizes](#message-size-and-queue-count)", figures: rateAndTail},
 	{block: "cluster", section: "[Three nodes](#three-nodes)", figures: rateAndTail},
 	{
+		block:   "bytes",
+		section: "[Zones](#bytes-between-zones)",
+		figures: []results.Figure{results.Rate, results.LinkBytes, results.DiskBytes},
+	},
+	{
 		block:   "disks",
 		section: "[Disks](#slower-disks)",
 		figures: rateAndTail,
@@ -69,6 +74,7 @@ var comparisons = []comparison{
 			{"sessions", "reconnect", "Resume and receive"},
 		},
 	},
+	{block: "devices", section: "[A device](#a-device)", figures: []results.Figure{results.CPUPerDevice, results.MemoryPerDevice}},
 	{block: "uploads", section: "[Memory](#peak-memory)", figures: []results.Figure{results.Elapsed, results.PeakMemory}},
 	{block: "kafka", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate, results.MeanLatency}},
 	{block: "kafka-replay", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate}},
@@ -143,7 +149,7 @@ func (r *renderer) compare(c comparison) string {
 			names = append(names, l.peer)
 		}
 	}
-	if slices.Contains(names, results.Kafka) {
+	if slices.Equal(names, []string{results.Kafka}) {
 		return compareWithKafka(lines)
 	}
 
@@ -155,7 +161,8 @@ func (r *renderer) compare(c comparison) string {
 	for _, figure := range c.figures {
 		t[0] = append(t[0], "Trivium, "+units[figure], peer+", "+units[figure], "Ratio")
 	}
-	t[0] = append(t[0], results.FlashMQ+", "+units[results.Rate], "Ratio to "+results.FlashMQ) // left out if empty
+	first := c.figures[0]
+	t[0] = append(t[0], results.FlashMQ+", "+units[first], "Ratio to "+results.FlashMQ) // left out if empty
 
 	for _, l := range lines {
 		cells := []string{l.title, ""}
@@ -169,7 +176,7 @@ func (r *renderer) compare(c comparison) string {
 			}
 			cells = append(cells, l.cell(results.Trivium, figure), l.cell(l.peer, figure), times)
 		}
-		t.add(append(cells, l.cell(results.FlashMQ, results.Rate), l.ratio(results.FlashMQ, results.Rate))...)
+		t.add(append(cells, l.cell(results.FlashMQ, first), l.ratio(results.FlashMQ, first))...)
 	}
 	return t.String()
 }

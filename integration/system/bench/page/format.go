@@ -38,6 +38,10 @@ var units = map[results.Figure]string{
 	results.Elapsed:         "seconds",
 	results.LongestWait:     "longest wait, s",
 	results.Syncs:           "syncs in a row",
+	results.MedianLag:       "median lag, s",
+	results.HighestLag:      "highest lag, s",
+	results.Promotion:       "from `promote` to the first confirm, s",
+	results.CPURatio:        "CPU time, compared with no standby",
 	results.Errors:          "errors",
 	results.Repeats:         "repeats",
 	results.Lost:            "lost",
@@ -79,6 +83,8 @@ func value(figure results.Figure, v float64) string {
 	switch {
 	case figure == results.Errors || figure == results.Repeats || figure == results.Lost:
 		return thousands(int(math.Round(v)))
+	case figure == results.CPURatio:
+		return ratio(v)
 	case figure == results.LongestWait && v >= results.WaitLimit:
 		return fmt.Sprint("over ", results.WaitLimit)
 	}

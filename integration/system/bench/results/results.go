@@ -69,6 +69,10 @@ const (
 	Elapsed         Figure = "seconds"
 	LongestWait     Figure = "longest_wait_seconds" // at most WaitLimit
 	Syncs           Figure = "syncs_in_a_row"
+	MedianLag       Figure = "median_lag_seconds"
+	HighestLag      Figure = "highest_lag_seconds"
+	Promotion       Figure = "promotion_seconds"      // until the first confirm
+	CPURatio        Figure = "cpu_ratio_with_standby" // to the CPU time without one
 	Errors          Figure = "errors"
 	Repeats         Figure = "repeats"
 	Lost            Figure = "lost"

@@ -26,11 +26,11 @@ const oneAtATime = "One confirm at a time"
 var parts = []part{
 	{name: "stack", minutes: 5, benchmark: "Stack", needs: []*need{mosquitto, rabbitMQ, kafka, bridge}, trial: "-devices 100"},
 	{name: "stack-variants", minutes: 4.5, benchmark: "StackVariants", trial: "-devices 100"},
-	{name: "rates", minutes: 4.7, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
+	{name: "rates", minutes: 7, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
 	{name: "patterns", minutes: 2, benchmark: "Patterns", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "2ms"}},
 	{name: "stomp", minutes: 0.7, benchmark: "STOMP", needs: []*need{rabbitMQ}},
 	{name: "web-stomp", minutes: 3, benchmark: "STOMPSubscribers", needs: []*need{rabbitMQ}, trial: "-subscribers 100"},
-	{name: "sizes", minutes: 4.3, benchmark: "Sweep", needs: []*need{rabbitMQ}},
+	{name: "sizes", minutes: 6, benchmark: "Sweep", needs: []*need{rabbitMQ}},
 	{
 		name:      "kafka",
 		minutes:   4.5,
@@ -66,6 +66,8 @@ var parts = []part{
 		trial: "-warmup 0s -seconds 0.05",
 		args:  []string{"-only", "^Produce,|^Consume, 1 KiB|latency, 100 B", "-seconds", "1"},
 	},
+	{name: "bytes", minutes: 6, benchmark: "Bytes.*", needs: []*need{superuser, rabbitMQ, kafka}, args: []string{"-seconds", "3"}},
+	{name: "standby", minutes: 3, benchmark: "Standby", needs: []*need{superuser}},
 	{name: "nodes", minutes: 3, benchmark: "Nodes"},
 	{name: "syncs", minutes: 2, benchmark: "Syncs", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "40ms"}},
 	{
@@ -91,6 +93,14 @@ var parts = []part{
 		trial:    "-devices 300",
 		args:     []string{"-devices", "20000", "-phases", "queue,restart,reconnect"},
 	},
+	{
+		name:      "devices",
+		minutes:   2,
+		benchmark: "Devices",
+		needs:     []*need{mosquitto},
+		trial:     "-devices 100",
+		args:      []string{"-devices", "3000"},
+	},
 	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
 	{name: "shovels", minutes: 1, benchmark: "Shovels", trial: "-shovel-readings 10000"},
 	{
@@ -115,7 +125,6 @@ var parts = []part{
 		trial:     "-scale 0.1",
 	},
 
-	{name: "bytes", benchmark: "Bytes.*", needs: []*need{superuser, rabbitMQ, kafka}},
 	{
 		name:      "fast-devices",
 		benchmark: "Stack",
@@ -132,7 +141,6 @@ var parts = []part{
 	{name: "commits", benchmark: "Commits", args: []string{"-sync-delay", "2ms"}},
 	{name: "growth", benchmark: "Growth"},
 	{name: "six-nodes", benchmark: "SixNodes"},
-	{name: "devices", benchmark: "Devices", needs: []*need{mosquitto}, trial: "-devices 100"},
 	{name: "idle-cluster", benchmark: "IdleCluster"},
 	{name: "non-durable", benchmark: "NonDurableBacklog"},
 	{name: "scale"},

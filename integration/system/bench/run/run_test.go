@@ -46,14 +46,14 @@ func TestDefaultRunHasEachPartOfTheDataFile(t *testing.T) {
 	}
 }
 
-func TestPageNamesEachPart(t *testing.T) {
-	text, err := os.ReadFile(repository + "/docs/reference/benchmarks.md")
+func TestDocsNameEachPart(t *testing.T) {
+	text, err := os.ReadFile(repository + "/docs/internals/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range parts {
 		if !strings.Contains(string(text), "`"+p.name+"`") {
-			t.Errorf("the benchmarks page does not name the part %s", p.name)
+			t.Errorf("testing.md does not name the part %s", p.name)
 		}
 	}
 }
