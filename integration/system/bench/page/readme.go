@@ -35,8 +35,8 @@ var headlineRows = []headline{
 	{"Three nodes: AMQP, JSON of 16 KiB", "bytes", "JSON, 16 KiB", results.Rate, "msg/s", results.RabbitMQ, quorumQueue},
 	{"The same: sent between zones for each byte", "bytes", "JSON, 16 KiB", results.LinkBytes, "bytes", results.RabbitMQ, quorumQueue},
 	{"Three nodes: AMQP, JSON of 256 KiB", "bytes", "JSON, 256 KiB", results.Rate, "msg/s", results.RabbitMQ, quorumQueue},
-	{"Three nodes: wait for a confirm if one crashes", "failures", "kill -9: Confirms", results.LongestWait, "s", results.RabbitMQ, quorumQueue},
-	{"The same if it hangs", "failures", "Hang: Confirms", results.LongestWait, "s", results.RabbitMQ, quorumQueue},
+	{"Three nodes: confirm after a crash", "failures", "kill -9: Confirms", results.LongestWait, "s", results.RabbitMQ, quorumQueue},
+	{"The same after a hang", "failures", "Hang: Confirms", results.LongestWait, "s", results.RabbitMQ, quorumQueue},
 }
 
 // headlines returns the README's table.

@@ -26,7 +26,7 @@ const oneAtATime = "One confirm at a time"
 var parts = []part{
 	{name: "stack", minutes: 5, benchmark: "Stack", needs: []*need{mosquitto, rabbitMQ, kafka, bridge}, trial: "-devices 100"},
 	{name: "stack-variants", minutes: 4.5, benchmark: "StackVariants", trial: "-devices 100"},
-	{name: "rates", minutes: 7, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
+	{name: "rates", minutes: 4.7, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
 	{name: "patterns", minutes: 2, benchmark: "Patterns", needs: []*need{rabbitMQ}, args: []string{"-sync-delay", "2ms"}},
 	{name: "stomp", minutes: 0.7, benchmark: "STOMP", needs: []*need{rabbitMQ}},
 	{name: "web-stomp", minutes: 3, benchmark: "STOMPSubscribers", needs: []*need{rabbitMQ}, trial: "-subscribers 100"},
@@ -95,14 +95,14 @@ var parts = []part{
 	},
 	{
 		name:      "devices",
-		minutes:   2,
+		minutes:   3,
 		benchmark: "Devices",
 		needs:     []*need{mosquitto},
 		trial:     "-devices 100",
 		args:      []string{"-devices", "3000"},
 	},
 	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
-	{name: "shovels", minutes: 1, benchmark: "Shovels", trial: "-shovel-readings 10000"},
+	{name: "shovels", minutes: 2, benchmark: "Shovels", trial: "-shovel-readings 10000"},
 	{
 		name:      "failures",
 		minutes:   8,
