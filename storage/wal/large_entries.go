@@ -1,7 +1,7 @@
 package wal
 
 import (
-	"maps"
+	"slices"
 	"unsafe"
 	"weak"
 
@@ -12,11 +12,16 @@ import (
 // would be one more copy in memory. A group therefore remembers where the data of its large entries is, without keeping it
 // alive, and a read uses that data for as long as anybody else does.
 
-// largeEntrySize is the size in bytes above which the data of an entry is shared in that way.
-const largeEntrySize = 1 << 20
+const (
+	// largeEntrySize is the size in bytes above which the data of an entry is shared in that way.
+	largeEntrySize = 1 << 20
+	// maxLargeEntries is the number of entries that a group remembers. Far fewer are in use at one time.
+	maxLargeEntries = 64
+)
 
-// largeEntries holds a group's large entries by index. Group.mu guards it. The zero value is ready to use.
-type largeEntries map[uint64]largeEntry
+// largeEntries holds the large entries that a group has last written or read, oldest first.
+// Group.mu guards it. The zero value is ready to use.
+type largeEntries []largeEntry
 
 type largeEntry struct {
 	header raft.Log // without Data
@@ -27,22 +32,30 @@ type largeEntry struct {
 func isLarge(l *raft.Log) bool { return len(l.Data) > largeEntrySize && len(l.Extensions) == 0 }
 
 // add remembers a large entry, whose data must not change.
+//
+// It does not look for entries whose data is gone. Reading a weak pointer during a collection keeps its data alive, so a
+// stream of large entries would keep all of them in memory.
 func (m *largeEntries) add(l *raft.Log) {
-	if *m == nil {
-		*m = make(largeEntries)
+	*m = slices.DeleteFunc(*m, func(e largeEntry) bool { return e.header.Index == l.Index })
+	if len(*m) == maxLargeEntries {
+		*m = slices.Delete(*m, 0, 1)
 	}
-	maps.DeleteFunc(*m, func(_ uint64, e largeEntry) bool { return e.data.Value() == nil })
 
 	e := largeEntry{header: *l, data: weak.Make(&l.Data[0]), size: len(l.Data)}
 	e.header.Data, e.header.Extensions = nil, nil
-	(*m)[l.Index] = e
+	*m = append(*m, e)
 }
 
 // get sets l to the entry with an index and a term, and reports whether its data is still in memory.
 func (m largeEntries) get(index, term uint64, l *raft.Log) bool {
-	e := m[index]
+	i := slices.IndexFunc(m, func(e largeEntry) bool { return e.header.Index == index && e.header.Term == term })
+	if i < 0 {
+		return false
+	}
+
+	e := m[i]
 	data := e.data.Value()
-	if data == nil || e.header.Term != term {
+	if data == nil {
 		return false
 	}
 

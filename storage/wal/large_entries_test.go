@@ -2,6 +2,8 @@ package wal
 
 import (
 	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -27,4 +29,46 @@ func TestLargeEntryIsSharedOnlyWhileItIsInUse(t *testing.T) {
 	if entries.get(7, 2, &got) {
 		t.Error("the data is still in memory, want it collected")
 	}
+}
+
+func TestUnusedLargeEntryIsCollectedWhileOthersAreAdded(t *testing.T) {
+	var entries largeEntries
+	unused := &raft.Log{Index: 1, Data: make([]byte, largeEntrySize+1)}
+	entries.add(unused)
+
+	var stop atomic.Bool
+	var added atomic.Int64
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for next := (&raft.Log{Index: 2, Data: make([]byte, largeEntrySize+1)}); !stop.Load(); added.Add(1) {
+			entries.add(next)
+		}
+	})
+	for added.Load() == 0 {
+		runtime.Gosched()
+	}
+	runtime.KeepAlive(unused)
+	runtime.GC()
+	stop.Store(true)
+	writer.Wait()
+
+	if entries.get(1, 0, new(raft.Log)) {
+		t.Error("the data is still in memory, want it collected")
+	}
+}
+
+func TestOnlyTheLatestLargeEntriesAreRemembered(t *testing.T) {
+	var entries largeEntries
+	data := make([]byte, largeEntrySize+1)
+
+	for index := range uint64(2 * maxLargeEntries) {
+		entries.add(&raft.Log{Index: index, Data: data})
+	}
+
+	for index := range uint64(2 * maxLargeEntries) {
+		if got, want := entries.get(index, 0, new(raft.Log)), index >= maxLargeEntries; got != want {
+			t.Errorf("entry %d is remembered: got %v, want %v", index, got, want)
+		}
+	}
+	runtime.KeepAlive(data)
 }
