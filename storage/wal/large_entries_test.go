@@ -31,29 +31,40 @@ func TestLargeEntryIsSharedOnlyWhileItIsInUse(t *testing.T) {
 	}
 }
 
-func TestUnusedLargeEntryIsCollectedWhileOthersAreAdded(t *testing.T) {
+// A stale register of a preempted goroutine can keep an entry alive, so the test does not require all to be collected.
+func TestUnusedLargeEntriesAreCollectedWhileOthersAreAdded(t *testing.T) {
+	const count = 16
 	var entries largeEntries
-	unused := &raft.Log{Index: 1, Data: make([]byte, largeEntrySize+1)}
-	entries.add(unused)
+	unused := make([]raft.Log, count)
+	for index := range uint64(count) {
+		unused[index] = raft.Log{Index: index, Data: make([]byte, largeEntrySize+1)}
+		entries.add(&unused[index])
+	}
 
 	var stop atomic.Bool
 	var added atomic.Int64
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		for next := (&raft.Log{Index: 2, Data: make([]byte, largeEntrySize+1)}); !stop.Load(); added.Add(1) {
+		for next := (&raft.Log{Index: count, Data: make([]byte, largeEntrySize+1)}); !stop.Load(); added.Add(1) {
 			entries.add(next)
 		}
 	})
 	for added.Load() == 0 {
 		runtime.Gosched()
 	}
-	runtime.KeepAlive(unused)
+	clear(unused)
 	runtime.GC()
 	stop.Store(true)
 	writer.Wait()
 
-	if entries.get(1, 0, new(raft.Log)) {
-		t.Error("the data is still in memory, want it collected")
+	kept := 0
+	for index := range uint64(count) {
+		if entries.get(index, 0, new(raft.Log)) {
+			kept++
+		}
+	}
+	if kept > count/2 {
+		t.Errorf("got %d of %d unused entries in memory, want them collected", kept, count)
 	}
 }
 

@@ -82,7 +82,7 @@ func TestNewMeasurementReachesThePages(t *testing.T) {
 	must(t, err)
 	cells, err := results.ReadRecords(records)
 	must(t, err)
-	must(t, file.Put(results.Part{Name: "cluster", Runs: 3, Cells: cells}, file.Setting))
+	must(t, file.Put(results.Part{Name: "stomp", Runs: 3, Cells: cells}, file.Setting))
 	must(t, file.Save(root))
 	must(t, Write(root))
 
