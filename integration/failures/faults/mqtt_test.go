@@ -205,7 +205,7 @@ func TestMalformedMQTTProperties(t *testing.T) {
 		malformed{"length past the end", wire.V5, fixed(0x30, 4, 0, 1, 't', 9), wire.MalformedPacket},
 		malformed{"alias 0", wire.V5, with(0x23, 0, 0), wire.TopicAliasInvalid},
 		malformed{"alias above the maximum", wire.V5, with(0x23, 0xff, 0xff), wire.TopicAliasInvalid},
-		malformed{"subscription identifier", wire.V5, with(0x0B, 1), wire.ProtocolError},
+		malformed{"subscription identifier 0", wire.V5, with(0x0B, 0), wire.ProtocolError},
 		malformed{"payload format 2", wire.V5, with(1, 2), wire.ProtocolError},
 		malformed{"a million user properties", wire.V5, with(million...), wire.PacketTooLarge},
 		malformed{"a million in SUBSCRIBE", wire.V5, func(v byte) []byte {
