@@ -125,6 +125,8 @@ func TestRetainedMessagesAreDeletedThroughAFollowerInADiskAlarm(t *testing.T) {
 
 func TestDeletedRetainedMessagesLeaveEveryDisk(t *testing.T) {
 	slow.Skip(t)
+	// A checkpoint can fall amid the deletions. A node does not rewrite it for less than 4 MiB, and it keeps two checkpoints.
+	const mayStay = 2 * 4 * mebibyte
 	for name, size := range map[string]int{"large": mebibyte, "small": 8 << 10} {
 		t.Run(name, func(t *testing.T) {
 			c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: shortLog})
@@ -139,7 +141,7 @@ func TestDeletedRetainedMessagesLeaveEveryDisk(t *testing.T) {
 			runCommand(t, first.Addresses, "retained delete cam/# --yes")
 
 			for _, n := range c.Nodes {
-				wait.AtMost(wait.Within(t, 3*harness.Timeout), "the bytes of the checkpoints", mebibyte,
+				wait.AtMost(wait.Within(t, 3*harness.Timeout), "the bytes of the checkpoints", mayStay,
 					func() int64 { return keyFileBytes(n.Dir) })
 			}
 			for _, n := range c.Nodes {
