@@ -7,8 +7,7 @@
   <version>1</version>
 
   <properties>
-    <!-- The newest version in which camel-paho is available. -->
-    <camel.version>4.17.0</camel.version>
+    <camel.version>4.22.3</camel.version>
   </properties>
 
   <dependencies>
@@ -19,7 +18,7 @@
     </dependency>
     <dependency>
       <groupId>org.apache.camel</groupId>
-      <artifactId>camel-paho</artifactId>
+      <artifactId>camel-paho-mqtt5</artifactId>
       <version>${camel.version}</version>
     </dependency>
     <dependency>

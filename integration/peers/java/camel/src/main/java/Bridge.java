@@ -1,6 +1,6 @@
 import org.apache.camel.builder.RouteBuilder;
 import org.apache.camel.component.kafka.KafkaConstants;
-import org.apache.camel.component.paho.PahoConstants;
+import org.apache.camel.component.paho.mqtt5.PahoMqtt5Constants;
 import org.apache.camel.main.Main;
 
 /**
@@ -11,8 +11,8 @@ import org.apache.camel.main.Main;
  */
 public class Bridge {
     public static void main(String[] args) throws Exception {
-        String source = "paho:%s?brokerUrl=tcp://%s&userName=%s&password=guest&clientId=bridge&cleanSession=false&qos=1"
-            .formatted(args[2], args[0], args[1]);
+        String source = "paho-mqtt5:%s?brokerUrl=tcp://%s&userName=%s&password=guest".formatted(args[2], args[0], args[1])
+            + "&clientId=bridge&cleanStart=false&sessionExpiryInterval=86400&qos=1";
         String target = "kafka:%s?brokers=%s&valueSerializer=org.apache.kafka.common.serialization.ByteArraySerializer"
             .formatted(args[4], args[3]);
 
@@ -20,7 +20,7 @@ public class Bridge {
         camel.configure().addRoutesBuilder(new RouteBuilder() {
             @Override
             public void configure() {
-                from(source).setHeader(KafkaConstants.KEY, header(PahoConstants.MQTT_TOPIC)).to(target);
+                from(source).setHeader(KafkaConstants.KEY, header(PahoMqtt5Constants.MQTT_TOPIC)).to(target);
             }
         });
         camel.run();
