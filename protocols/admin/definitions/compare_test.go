@@ -468,6 +468,10 @@ func TestYAMLBecomesTheJSONThatItsAuthorMeans(t *testing.T) {
 		"queues: []\nqueues: []":                              "already defined",
 		"queues: []\n---\ntopics: []":                         "one document",
 		"users:\n- password: !env NAME":                       "line 2: tags are not supported",
+		"a: {zip: '01234', 007: 0, rate: 0.5}":                `{"a":{"007":0,"rate":0.5,"zip":"01234"}}`,
+		"a:\n  x-message-ttl: 060000":                         "line 2: a number must not begin with 0",
+		"a: [-0100]":                                          "line 1: a number must not begin with 0",
+		"a: {zip: 01289}":                                     "line 1: a number must not begin with 0",
 		"- queues":                                            "sections",
 		"a: &a " + strings.Repeat("x", 1<<20) + manyAliases(): "aliases",
 	} {
