@@ -189,13 +189,19 @@ func TestFetchStaysWithinMaxBytes(t *testing.T) {
 		}
 	}
 
+	// A follower reads a first batch beyond the limits into a buffer that fetches share, so nothing may follow it.
+	afterOversized := len(small)
+	if harness.ThroughFollower() {
+		afterOversized = 0
+	}
+
 	for _, test := range []struct {
 		total, each int32
 		want        []int
 	}{
 		{10_000, 1 << 20, []int{len(large), 0, len(small)}},
 		{1, 1 << 20, []int{len(large), 0, 0}},
-		{1 << 20, 1000, []int{len(large), 0, len(small)}},
+		{1 << 20, 1000, []int{len(large), 0, afterOversized}},
 		{int32(2 * len(large)), 1 << 20, []int{len(large), len(large), 0}},
 	} {
 		req := &kmsg.FetchRequest{

@@ -48,9 +48,10 @@ func TestGroupWithAnEmptyIDHasOffsetsOfItsOwn(t *testing.T) {
 	if got := c.committedOffset("", topic); got != 2 {
 		t.Errorf("offset of the empty group: got %d, want 2", got)
 	}
-	listed := c.request(&kmsg.ListGroupsRequest{}).(*kmsg.ListGroupsResponse).Groups
-	if !slices.ContainsFunc(listed, func(g kmsg.ListGroupsResponseGroup) bool { return g.Group == "" }) {
-		t.Errorf("ListGroups: got %v, want the empty group among them", listed)
+	listed, err := admin(t, shared).ListGroups(limited(t)) // only the coordinator lists a group, so the client asks every broker
+	must(t, err)
+	if !slices.Contains(listed.Groups(), "") {
+		t.Errorf("ListGroups: got %q, want the empty group among them", listed.Groups())
 	}
 	described := c.request(&kmsg.DescribeGroupsRequest{Groups: []string{""}}).(*kmsg.DescribeGroupsResponse).Groups[0]
 	if described.Group != "" || described.State != "Empty" {
