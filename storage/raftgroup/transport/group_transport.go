@@ -27,6 +27,7 @@ type AckObserver interface {
 // Embedding preserves the optional interfaces.
 type groupTransport struct {
 	*raft.NetworkTransport
+	requests <-chan raft.RPC
 	group    uint32
 	resolve  func(raftID string) (string, error)
 	observer AckObserver
@@ -34,6 +35,9 @@ type groupTransport struct {
 }
 
 var _ raft.WithPreVote = (*groupTransport)(nil)
+
+// Consumer implements raft.Transport.
+func (gt *groupTransport) Consumer() <-chan raft.RPC { return gt.requests }
 
 // SetHeartbeatHandler implements raft.Transport; see [Mux.Group].
 func (*groupTransport) SetHeartbeatHandler(func(raft.RPC)) {}

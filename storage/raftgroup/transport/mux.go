@@ -21,9 +21,8 @@ const (
 	// helloTimeout limits the time from connecting to the answer to the hello.
 	helloTimeout = 5 * time.Second
 
-	// Accept backlogs, by connection kind.
-	groupBacklog = 16
-	rpcBacklog   = 64
+	// rpcBacklog is the accept backlog of each listener.
+	rpcBacklog = 64
 )
 
 // MuxConfig configures a Mux.
@@ -148,10 +147,11 @@ func (m *Mux) Group(id, epoch uint32) (raft.Transport, error) {
 	}
 
 	l := &layer{
-		chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog),
+		chanListener: newChanListener(address(m.cfg.Advertise), 0),
 		mux:          m,
 		id:           id,
 		epoch:        epoch,
+		requests:     make(chan raft.RPC),
 		conns:        map[*conn]struct{}{},
 	}
 	l.fenced = epoch < m.epochs[id]
@@ -164,7 +164,13 @@ func (m *Mux) Group(id, epoch uint32) (raft.Transport, error) {
 		Timeout:                 m.cfg.Timeout,
 		MsgpackUseNewTimeFormat: true,
 	})
-	return &groupTransport{NetworkTransport: l.trans, group: id, resolve: m.cfg.Resolve, observer: m.cfg.AckObserver}, nil
+	return &groupTransport{
+		NetworkTransport: l.trans,
+		requests:         l.requests,
+		group:            id,
+		resolve:          m.cfg.Resolve,
+		observer:         m.cfg.AckObserver,
+	}, nil
 }
 
 // Fence disconnects the current and all later transports of a group that belong to an epoch

@@ -143,7 +143,7 @@ func (c *callerConn) Close() error {
 // request fails if no bytes arrive within the timeout. The library reads a checkpoint on its main goroutine, so a
 // caller that hangs would otherwise stop the replica.
 //
-// The library alternates between reading a request and writing the response, and never does both at once.
+// layer.serve alternates between reading a request and writing the response, and never does both at once.
 type calleeConn struct {
 	net.Conn
 	timeout time.Duration

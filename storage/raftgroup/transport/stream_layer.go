@@ -76,13 +76,15 @@ func (l *chanListener) Close() error {
 }
 
 // layer is the raft.StreamLayer of one group. It tracks all its connections, because the
-// library closes only idle ones.
+// library closes only idle ones. It serves incoming connections itself, so its listener never yields one; see callee.go.
 type layer struct {
 	*chanListener
 	mux   *Mux
 	id    uint32
 	epoch uint32
 	trans *raft.NetworkTransport // runs on this layer and closes it
+
+	requests chan raft.RPC // from peers to the group
 
 	mu     sync.Mutex
 	conns  map[*conn]struct{}
@@ -121,16 +123,13 @@ func (l *layer) track(c net.Conn) (*conn, error) {
 	return t, nil
 }
 
-// take passes an incoming connection to the group.
+// take starts to serve an incoming connection.
 func (l *layer) take(c *Conn) error {
 	tracked, err := l.track(newCalleeConn(c.Conn, l.mux.cfg.Timeout))
 	if err != nil {
 		return err
 	}
-	if err := l.put(tracked); err != nil {
-		_ = tracked.Close()
-		return err
-	}
+	go l.serve(tracked)
 	return nil
 }
 
